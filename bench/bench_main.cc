@@ -11,7 +11,7 @@
 
 #include "base/text.h"
 #include "bench/common/benches.h"
-#include "cli/bench_help.h"
+#include "programs/cli/bench_help.h"
 
 namespace quorate::bench {
 namespace {

@@ -18,7 +18,7 @@ TABLE = """# Architecture
 | `node` | env, raft, service/* | | | |
 | `node/storage` | | | | part |
 | `node/request` | node/storage | | | part |
-| `service/*/api` | .., env | node | boost | cold |
+| `service/*/frontend` | .., env | node | boost | cold |
 """
 HEADER = LICENCE + "// A thing.\n#pragma once\n\n"
 LOG = LICENCE + '#include "raft/log.h"\n'
@@ -37,7 +37,7 @@ CLEAN = {
     "src/node/placement.cc": LICENCE + '#include "node/request/pacer.h"\n',
     "src/node/request/pacer.h": HEADER + '#include "node/storage/log.h"\n#include "raft/log.h"\n',
     "src/node/storage/log_test.cc": LICENCE + '#include "node/node.h"\n',
-    "src/service/kv/api/http_test.cc": LICENCE + '#include "node/request/pacer.h"\n',
+    "src/service/kv/frontend/http_test.cc": LICENCE + '#include "node/request/pacer.h"\n',
     "src/service/kv/state.h": HEADER + "#include \"base/ids.h\"\n",
     "src/testing/script.h": HEADER,
 }
@@ -90,12 +90,12 @@ FAULTS = [
      "src/service/lock/wait.cc:2: service/lock may not include service/kv "
      "(\"service/kv/state.h\") [layers]"),
     ("a machine includes its API", "src/service/kv/expiry.cc",
-     LICENCE + '#include "service/kv/api/http.h"\n',
-     "src/service/kv/expiry.cc:2: service/kv may not include service/kv/api "
-     "(\"service/kv/api/http.h\") [layers]"),
-    ("an API includes a foreign machine", "src/service/lock/api/http.cc",
+     LICENCE + '#include "service/kv/frontend/http.h"\n',
+     "src/service/kv/expiry.cc:2: service/kv may not include service/kv/frontend "
+     "(\"service/kv/frontend/http.h\") [layers]"),
+    ("an API includes a foreign machine", "src/service/lock/frontend/http.cc",
      LICENCE + '#include "service/kv/state.h"\n',
-     "src/service/lock/api/http.cc:2: service/lock/api may not include service/kv "
+     "src/service/lock/frontend/http.cc:2: service/lock/frontend may not include service/kv "
      "(\"service/kv/state.h\") [layers]"),
     ("a subfolder has the row of its parent", "src/raft/votes/count.cc",
      LICENCE + '#include "env/clock.h"\n',
@@ -310,7 +310,7 @@ class Tidy(unittest.TestCase):
 
     def test_an_api_may_include_its_machine_and_is_not_pure(self):
         text = LICENCE + '#include <thread>\n#include "service/kv/state.h"\n'
-        self.assertEqual(self.findings({"src/service/kv/api/resp/client.cc": text}), [])
+        self.assertEqual(self.findings({"src/service/kv/frontend/resp/client.cc": text}), [])
 
     def test_a_definition_is_no_use_of_a_function(self):
         files = {"src/raft/log.h": HEADER + "class Log {\n  void cut();\n};\n",
@@ -376,11 +376,11 @@ class Tidy(unittest.TestCase):
             ("src/node/node.cc", "namespace lock = service::lock;", True),
             ("src/node/node.cc", "int a;  // as ServiceId::kLock", False),
             ("src/node/node_test.cc", '#include "service/lock/state.h"', False),
-            ("src/service/lock/api/http.cc", '#include "service/lock/state.h"', False),
+            ("src/service/lock/frontend/http.cc", '#include "service/lock/state.h"', False),
             ("src/server/all_services.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/busy_locks_handler.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/sampler.cc", '#include "service/lock/state.h"', True),
-            ("src/cli/lock.cc", '#include "service/lock/state.h"', True),
+            ("programs/cli/lock.cc", '#include "service/lock/state.h"', True),
         ]
         for path, code, is_found in rows:
             with self.subTest(path + ": " + code), tempfile.TemporaryDirectory() as root:

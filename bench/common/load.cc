@@ -12,8 +12,8 @@
 #include "base/prng.h"
 #include "bench/common/benches.h"
 #include "bench/common/report.h"
-#include "kv/commands.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
+#include "kv/verbs/commands.h"
 #include "meta/state.h"
 
 namespace quorate::bench {

@@ -22,9 +22,9 @@
 #include "bench/common/load.h"
 #include "bench/common/peers.h"
 #include "bench/common/report.h"
-#include "kv/api.h"
-#include "kv/commands.h"
-#include "kv/state.h"
+#include "kv/client/api.h"
+#include "kv/machine/state.h"
+#include "kv/verbs/commands.h"
 #include "meta/commands.h"
 
 namespace quorate::bench {

@@ -33,7 +33,7 @@ const std::string kEmbeddedValue(100, 'v');
 std::string numbered_key(size_t number) { return "key:" + std::to_string(number); }
 
 template <class T>
-T value_or_fail(Result<T> result) {
+T unwrap_or_exit(Result<T> result) {
   if (!result.ok()) {
     fail("a call failed: " + result.status().to_string());
   }
@@ -41,7 +41,7 @@ T value_or_fail(Result<T> result) {
 }
 
 bool has_stored_value(Result<Entry> entry) {
-  return value_or_fail(std::move(entry)).value == kEmbeddedValue;
+  return unwrap_or_exit(std::move(entry)).value == kEmbeddedValue;
 }
 
 // Keeps asynchronous calls in flight for some time. Each completion starts the next call, so all
@@ -101,22 +101,22 @@ class EmbeddedBench {
         id_(std::move(id)),
         keys_(arguments.by_mode(5'000, 1'000, 10)),
         load_time_(arguments.by_mode(5'000, 1'000, 10)),
-        nodes_(value_or_fail(Database::open_cluster(options, nodes))) {
+        nodes_(unwrap_or_exit(Database::open_cluster(options, nodes))) {
     for (const auto& node : nodes_) {
       require(node->wait_ready(Duration::seconds(kTimeoutSeconds)).ok(), "a node is not ready");
     }
     if (!arguments.smoke_test) {
       std::this_thread::sleep_for(nodes == 1 ? std::chrono::seconds(1) : kLeaderBalancingTime);
     }
-    value_or_fail(nodes_[0]->put("leader", ""));
+    unwrap_or_exit(nodes_[0]->put("leader", ""));
     find_leader();
   }
 
   void measure_latencies() {
     add_latency("put", [&](Key key) { return leader().put(key, kEmbeddedValue).ok(); });
     add_latency("get", [&](Key key) { return has_stored_value(leader().get(key)); });
-    add_latency("touch", [&](Key key) { return value_or_fail(leader().touch(key, kSessionTtl)); });
-    add_latency("delete", [&](Key key) { return value_or_fail(leader().remove(key)); });
+    add_latency("touch", [&](Key key) { return unwrap_or_exit(leader().touch(key, kSessionTtl)); });
+    add_latency("delete", [&](Key key) { return unwrap_or_exit(leader().remove(key)); });
   }
 
   void measure_applications() {
@@ -126,7 +126,7 @@ class EmbeddedBench {
       return leader().put(key, kEmbeddedValue, {.ttl = kSessionTtl}).ok();
     });
     add_latency("rate_limit",
-                [&](Key key) { return value_or_fail(leader().rate_limit(key, limit)).allowed; });
+                [&](Key key) { return unwrap_or_exit(leader().rate_limit(key, limit)).allowed; });
     const size_t sessions = arguments_.by_mode(10'000, 10'000, 10);
     store_keys(sessions);
     add_session_latency(sessions);
@@ -146,7 +146,7 @@ class EmbeddedBench {
     add_reads("idle");
     const std::jthread writer([this, &node = leader()](const std::stop_token& stop) {
       for (size_t number = 0; !stop.stop_requested(); ++number) {
-        value_or_fail(node.put(numbered_key(number % keys_), kEmbeddedValue));
+        unwrap_or_exit(node.put(numbered_key(number % keys_), kEmbeddedValue));
       }
     });
     add_reads("writing");
@@ -163,7 +163,7 @@ class EmbeddedBench {
   // lease.
   void find_leader() {
     for (;; leader_ = (leader_ + 1) % nodes_.size()) {
-      value_or_fail(leader().get("leader"));
+      unwrap_or_exit(leader().get("leader"));
       const Result<Entry> local = leader().get("leader", kEventualGet);
       if (local.ok() && local->staleness == Duration()) {
         return;
@@ -177,11 +177,11 @@ class EmbeddedBench {
     for (size_t number = 0; number < count; ++number) {
       pairs.emplace_back(numbered_key(number), kEmbeddedValue);
       if (pairs.size() == 500 || number + 1 == count) {
-        value_or_fail(leader().put_many(std::exchange(pairs, {}), {.ttl = kSessionTtl}));
+        unwrap_or_exit(leader().put_many(std::exchange(pairs, {}), {.ttl = kSessionTtl}));
       }
     }
     for (const auto& node : nodes_) {
-      value_or_fail(node->get("leader", {.level = ReadLevel::kFollower}));
+      unwrap_or_exit(node->get("leader", {.level = ReadLevel::kFollower}));
     }
   }
 
@@ -193,7 +193,7 @@ class EmbeddedBench {
   }
 
   void add_reads_at(Database& node, const std::string& prefix) {
-    const std::unique_ptr<Cache> cache = value_or_fail(node.cache());
+    const std::unique_ptr<Cache> cache = unwrap_or_exit(node.cache());
     const auto add = [&](const char* name, const BlockingCall& read) {
       add_latency(prefix + "_" + name, read, load_time_ / 5);
     };
@@ -202,9 +202,9 @@ class EmbeddedBench {
     add("eventual", [&](Key key) { return has_stored_value(node.get(key, kEventualGet)); });
     add("bounded", [&](Key key) { return has_stored_value(node.get(key, kBoundedGet)); });
     for (size_t number = 0; number < keys_; ++number) {
-      value_or_fail(cache->get(numbered_key(number)));
+      unwrap_or_exit(cache->get(numbered_key(number)));
     }
-    add("cached", [&](Key key) { return value_or_fail(cache->get(key)) == kEmbeddedValue; });
+    add("cached", [&](Key key) { return unwrap_or_exit(cache->get(key)) == kEmbeddedValue; });
   }
 
   // Makes the call for each key, and goes on until `time_min` has passed.
@@ -259,7 +259,7 @@ class EmbeddedBench {
   void use_session(size_t number, std::minstd_rand& prng,
                    const ConcurrentCallers::Completion& completed) {
     const auto done = [completed](auto result) {
-      value_or_fail(std::move(result));
+      unwrap_or_exit(std::move(result));
       completed();
     };
     if (prng() % 100 < 30) {
@@ -286,7 +286,7 @@ class EmbeddedBench {
     std::minstd_rand prng(1);
     ConcurrentCallers callers(count, [&](const ConcurrentCallers::Completion& completed) {
       const auto done = [completed](auto result) {
-        value_or_fail(std::move(result));
+        unwrap_or_exit(std::move(result));
         completed();
       };
       if (batch == 1) {
@@ -302,7 +302,7 @@ class EmbeddedBench {
     std::minstd_rand replay(1);
     uint64_t found = 0;
     for (size_t sample = 0; sample < samples; ++sample) {
-      if (value_or_fail(leader().get(numbered_key(replay() % kRateKeys))).value == value) {
+      if (unwrap_or_exit(leader().get(numbered_key(replay() % kRateKeys))).value == value) {
         ++found;
       }
     }

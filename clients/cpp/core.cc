@@ -8,8 +8,8 @@
 #include <set>
 
 #include "base/hash.h"
-#include "cli/client/tls.h"
 #include "clients/cpp/batching.h"
+#include "clients/http/tls.h"
 
 namespace quorate::wire {
 namespace {

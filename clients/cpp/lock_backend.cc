@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <thread>
 
-#include "cli/client/http_client.h"
+#include "clients/http/http_client.h"
 #include "state/sessions.h"
 
 namespace quorate::locks {

@@ -12,7 +12,7 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "cli/client/lease_clock.h"
+#include "clients/http/lease_clock.h"
 #include "quorate/locks.h"
 #include "service/lock/answers.h"
 

@@ -16,8 +16,8 @@
 #include <thread>
 #include <utility>
 
-#include "cli/client/http_client.h"
 #include "clients/cpp/cluster_test.h"
+#include "clients/http/http_client.h"
 #include "quorate/client.h"
 #include "quorate/database.h"
 #include "quorate/locks.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // LockSession and Barrier for a remote cluster. Each lock request is sent as one LOCK.CALL command
-// (service/lock/api/resp.cc), over connections that belong to the session.
+// (service/lock/frontend/resp.cc), over connections that belong to the session.
 #include <unistd.h>
 
 #include <algorithm>

@@ -17,8 +17,8 @@
 #include <variant>
 #include <vector>
 
-#include "cli/client/lease_clock.h"
 #include "clients/cpp/lock_backend.h"
+#include "clients/http/lease_clock.h"
 #include "quorate/locks.h"
 
 namespace quorate {

@@ -11,8 +11,8 @@
 #include <filesystem>
 #include <thread>
 
-#include "cli/client/http_client.h"
 #include "clients/cpp/cluster_test.h"
+#include "clients/http/http_client.h"
 #include "quorate/client.h"
 #include "quorate/database.h"
 #include "quorate/locks.h"

@@ -6,7 +6,7 @@
 #include <boost/asio/ssl/error.hpp>
 #include <boost/asio/write.hpp>
 
-#include "cli/client/tls.h"
+#include "clients/http/tls.h"
 
 namespace quorate::wire {
 namespace {

@@ -23,8 +23,8 @@
 #include <vector>
 
 #include "base/function.h"
-#include "cli/client/lease_clock.h"
 #include "clients/cpp/reply.h"
+#include "clients/http/lease_clock.h"
 
 namespace quorate::wire {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sends the typed commands and queries of the services (src/cli/client/verbs.h) over the
+// Sends the typed commands and queries of the services (clients/http/verbs.h) over the
 // connections of a Client.
 #pragma once
 
@@ -8,7 +8,7 @@
 #include <string_view>
 #include <vector>
 
-#include "cli/client/verbs.h"
+#include "clients/http/verbs.h"
 #include "quorate/client.h"
 
 namespace quorate::wire {

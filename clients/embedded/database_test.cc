@@ -7,7 +7,7 @@
 #include <filesystem>
 #include <thread>
 
-#include "cli/client/http_client.h"
+#include "clients/http/http_client.h"
 
 namespace quorate {
 namespace {

@@ -15,7 +15,7 @@
 #include <utility>
 
 #include "coherence/lines.h"
-#include "kv/watches.h"
+#include "kv/client/watches.h"
 #include "listener/poll_timer.h"
 #include "os/clock.h"
 #include "os/loop.h"

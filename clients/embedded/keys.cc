@@ -7,9 +7,9 @@
 #include "clients/cpp/command.h"
 #include "clients/cpp/reply.h"
 #include "clients/embedded/host.h"
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "quorate/database.h"
-#include "resp/txn_argument_parser.h"
+#include "resp/commands/txn_argument_parser.h"
 
 namespace quorate {
 

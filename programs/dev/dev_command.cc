@@ -21,7 +21,7 @@
 #include <iostream>
 #include <optional>
 
-#include "server/commands.h"
+#include "programs/server/commands.h"
 
 namespace quorate::server {
 namespace {

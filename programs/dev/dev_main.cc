@@ -5,7 +5,7 @@
 #include <cstdio>
 #include <string_view>
 
-#include "server/commands.h"
+#include "programs/server/commands.h"
 
 int main(int count, char** arguments) {
   const std::string_view command = count > 1 ? arguments[1] : "";

@@ -5,10 +5,10 @@
 #include <fstream>
 
 #include "base/limits.h"
-#include "cli/commands.h"
-#include "cli/completion.h"
-#include "kv/api/cli.h"
-#include "programs/quorate/backup/backup.h"
+#include "programs/backup/backup.h"
+#include "programs/cli/commands.h"
+#include "programs/cli/commands/kv.h"
+#include "programs/cli/completion.h"
 
 namespace quorate::cli {
 namespace {

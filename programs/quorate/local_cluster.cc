@@ -20,7 +20,7 @@
 #include <sstream>
 #include <thread>
 
-#include "cli/client/http_client.h"
+#include "clients/http/http_client.h"
 
 namespace quorate::cli {
 namespace {

@@ -21,8 +21,8 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "base/time.h"
-#include "cli/commands.h"
-#include "cli/requests.h"
+#include "programs/cli/commands.h"
+#include "programs/cli/requests.h"
 #include "programs/quorate/local_cluster.h"
 
 extern char** environ;

@@ -4,7 +4,7 @@
 
 #include <span>
 
-#include "cli/command_context.h"
+#include "programs/cli/command_context.h"
 
 namespace quorate::cli {
 

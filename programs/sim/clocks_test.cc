@@ -4,7 +4,7 @@
 
 #include <string>
 
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "programs/sim/workloads/register_workload.h"
 #include "programs/sim/workloads/services.h"
 #include "programs/sim/world/cluster.h"

@@ -7,7 +7,7 @@
 #include <algorithm>
 #include <map>
 
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "programs/sim/workloads/register_workload.h"
 #include "programs/sim/workloads/services.h"
 #include "programs/sim/world/nemesis.h"

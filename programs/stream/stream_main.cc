@@ -13,10 +13,10 @@
 #include <sstream>
 
 #include "base/text.h"
-#include "cli/client/http_client.h"
-#include "programs/stream/job.h"
-#include "programs/stream/worker/cluster_table_connector.h"
-#include "programs/stream/worker/flink_translate.h"
+#include "clients/http/http_client.h"
+#include "programs/stream/connectors/cluster/cluster_table_connector.h"
+#include "programs/stream/engine/job.h"
+#include "programs/stream/flink/translate.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
 

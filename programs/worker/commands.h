@@ -6,8 +6,8 @@
 #include <string>
 #include <vector>
 
-#include "cli/command_context.h"
-#include "cli/completion.h"
+#include "programs/cli/command_context.h"
+#include "programs/cli/completion.h"
 
 namespace quorate::cli {
 

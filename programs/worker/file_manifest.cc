@@ -13,8 +13,8 @@
 #include <memory>
 
 #include "base/text.h"
-#include "cli/client/json_bytes.h"
-#include "cli/requests.h"
+#include "clients/http/json_bytes.h"
+#include "programs/cli/requests.h"
 #include "programs/runner/child.h"
 #include "programs/runner/fields.h"
 

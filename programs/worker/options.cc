@@ -8,7 +8,7 @@
 #include <optional>
 
 #include "base/text.h"
-#include "cli/command_context.h"
+#include "programs/cli/command_context.h"
 #include "programs/runner/glob.h"
 #include "programs/runner/processors.h"
 #include "programs/worker/commands.h"

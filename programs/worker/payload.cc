@@ -9,7 +9,7 @@
 #include <span>
 
 #include "base/text.h"
-#include "cli/client/json_bytes.h"
+#include "clients/http/json_bytes.h"
 #include "programs/runner/child.h"
 #include "programs/runner/fields.h"
 #include "programs/worker/result_text.h"

@@ -11,7 +11,7 @@
 #include <set>
 #include <sstream>
 
-#include "cli/client/http_client.h"
+#include "clients/http/http_client.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"

@@ -19,8 +19,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "cli/arguments.h"
-#include "cli/client/verbs.h"
+#include "clients/http/verbs.h"
+#include "programs/cli/arguments.h"
 #include "programs/runner/plan/tracker.h"
 #include "service/task/answers.h"
 

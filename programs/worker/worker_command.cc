@@ -10,7 +10,7 @@
 #include <filesystem>
 #include <mutex>
 
-#include "cli/client/http_client.h"
+#include "clients/http/http_client.h"
 #include "programs/runner/child.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/processors.h"

@@ -136,8 +136,8 @@ inline constexpr uint64_t kKvCompressAboveDefault = 0;
 // event loop for a millisecond.
 inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
 // The maximum work of one key-value command, measured in bytes written, copied or decompressed (see
-// kv/key_store.cc). A replica applies a command without yielding, and this much work takes about 50
-// ms, a third of the shortest election timeout.
+// kv/machine/key_store.cc). A replica applies a command without yielding, and this much work takes
+// about 50 ms, a third of the shortest election timeout.
 inline constexpr uint64_t kKvWorkBytesMax = 64 * 1024 * 1024;
 // Like kKvWorkBytesMax, but for all commands in one log entry together. This limit is needed
 // because the group's reads wait until the whole entry is applied.
@@ -149,7 +149,7 @@ inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
 // must fit into one frame between nodes.
 inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
 // The maximum size of the reply to a Redis read, or to a transaction that only reads. The partition
-// serves no other request while its leader builds the reply (resp/large_replies.h).
+// serves no other request while its leader builds the reply (resp/client/large_replies.h).
 inline constexpr size_t kRedisReadReplyBytesMax = 128 * 1024 * 1024;
 // The maximum size of a MATCH or PSUBSCRIBE pattern. The time to match a name grows with the length
 // of the pattern.

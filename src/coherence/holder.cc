@@ -301,9 +301,8 @@ void CacheHolder::on_lease_granted(NodeId home, const LeaseGrant& grant) {
   Lease& lease = leases_[lease_of(home)];
   const bool was_requested =
       std::count(lease.renewal_times.begin(), lease.renewal_times.end(), grant.sent_at) != 0;
-  if (was_requested ||
-      MUTANT(
-          cache_takes_grants_of_others)) {  // see CacheHolder::on_lease_granted() in holder.h [17]
+  // See CacheHolder::on_lease_granted() in holder.h [17].
+  if (was_requested || MUTANT(cache_takes_grants_of_others)) {
     apply_grant(lease, grant);
   }
 }

@@ -109,7 +109,7 @@ class CacheHome {
                                                           Instant now,
                                                           ValueKind kind = ValueKind::kUnlogged);
 
-  // ---- writes; only for groups for which is_tracking() is true --------------------------------------
+  // ---- writes; only for groups for which is_tracking() is true ----------------------------------
   [[nodiscard]] Ticket begin_write(GroupId group, TouchedLines touched, Instant now,
                                    ValueKind kind = ValueKind::kUnlogged);
   [[nodiscard]] bool may_propose(GroupId group, Ticket ticket, Instant now);

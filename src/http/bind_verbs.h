@@ -14,7 +14,7 @@
 //   blocking verbs   the field `wait`
 //
 // Routes that do not fit this convention are written by hand, using the functions below. They are
-// in the service's folder, such as service/queue/api.
+// in the service's folder, such as service/queue/frontend.
 #pragma once
 
 #include <span>

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
 
 namespace quorate::kv {
 namespace {

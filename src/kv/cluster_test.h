@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "kv/founded_test.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
 #include "meta/state.h"
 #include "state/group_machine.h"
 #include "state/listeners_test.h"

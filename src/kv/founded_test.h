@@ -6,7 +6,7 @@
 
 #include "base/assert.h"
 #include "base/hash.h"
-#include "kv/commands.h"
+#include "kv/verbs/commands.h"
 #include "meta/state.h"
 #include "state/machines_test.h"
 

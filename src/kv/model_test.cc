@@ -13,10 +13,10 @@
 
 #include "base/mutant.h"
 #include "base/prng.h"
-#include "kv/json_field.h"
-#include "kv/ordered.h"
-#include "kv/redis_translator.h"
-#include "kv/state.h"
+#include "kv/client/redis_translator.h"
+#include "kv/machine/state.h"
+#include "kv/verbs/index_key.h"
+#include "kv/verbs/json_field.h"
 #include "state/group_machine.h"
 #include "testing/seed.h"
 

@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-#include "kv/commands.h"
+#include "kv/verbs/commands.h"
 
 namespace quorate::kv {
 namespace {

@@ -42,11 +42,11 @@ class NodePairCounts {
 };
 
 // Finds the shortest path from any of the `sources` to a node for which `target(node)` is true, by
-// breadth-first search. There is an edge from a to b if `has_edge(a, b)` is true. Returns the path
-// including both ends, or an empty vector if there is no path.
+// breadth-first search. There is an edge from a to b if `is_adjacent(a, b)` is true. Returns the
+// path including both ends, or an empty vector if there is no path.
 template <class Joined, class Target>
 [[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
-                                                const Joined& has_edge, const Target& target) {
+                                                const Joined& is_adjacent, const Target& target) {
   constexpr size_t kUnseen = static_cast<size_t>(-1);
   std::vector<size_t> predecessor(nodes, kUnseen);
   std::vector<size_t> queue = sources;
@@ -63,7 +63,7 @@ template <class Joined, class Target>
       return {path.rbegin(), path.rend()};
     }
     for (size_t other = 0; other < nodes; ++other) {
-      if (predecessor[other] == kUnseen && has_edge(node, other)) {
+      if (predecessor[other] == kUnseen && is_adjacent(node, other)) {
         predecessor[other] = node;
         queue.push_back(other);
       }
@@ -247,13 +247,13 @@ class ReplicaPlacer {
       }
       std::vector<std::pair<uint64_t, size_t>> scored_groups;
       for (size_t group = 0; group < groups_.size(); ++group) {
-        if (most_overloaded_donor(group, recipient) < node_count_) {
+        if (busiest_donor(group, recipient) < node_count_) {
           scored_groups.emplace_back(score(group, recipient), group);
         }
       }
       std::sort(scored_groups.rbegin(), scored_groups.rend());
       for (const auto& [unused, group] : scored_groups) {
-        const size_t donor = most_overloaded_donor(group, recipient);
+        const size_t donor = busiest_donor(group, recipient);
         if (excess(recipient) < 0 && donor < node_count_) {
           remove_replica(group, donor);
           add_replica(group, recipient);
@@ -265,7 +265,7 @@ class ReplicaPlacer {
   // Chooses which member of the group should hand its replica to the node `recipient`. Of the
   // members that `recipient` may replace, it picks the one that exceeds its quota the most. Returns
   // nodes_ ("no node") if no member qualifies.
-  [[nodiscard]] size_t most_overloaded_donor(size_t group, size_t recipient) const {
+  [[nodiscard]] size_t busiest_donor(size_t group, size_t recipient) const {
     size_t found = node_count_;
     for (const NodeId replica : groups_[group]) {
       const size_t node = position_of(input_.nodes, replica);

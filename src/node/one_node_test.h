@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/codec.h"
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "meta/state.h"
 #include "node/node.h"
 #include "programs/sim/world/disk.h"

@@ -6,7 +6,7 @@
 #include <memory>
 #include <string>
 
-#include "kv/commands.h"
+#include "kv/verbs/commands.h"
 #include "node/one_node_test.h"
 
 namespace quorate::node {

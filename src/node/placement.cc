@@ -152,14 +152,6 @@ bool PlacementDriver::is_leader(GroupId group) const {
   return local_group != nullptr && local_group->is_leader();
 }
 
-meta::StepReason PlacementDriver::step_reason(GroupId group) const {
-  const auto found = led_groups_.find(group);
-  if (found == led_groups_.end()) {
-    return meta::StepReason::kAsWanted;
-  }
-  return found->second.reason;
-}
-
 void PlacementDriver::reconcile() {
   now_ = clock_.now();
   if (!node_.failure().ok()) {
@@ -348,9 +340,7 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
   Group& group = *node_.group(desired.id);
   LedGroup& led_group = led_groups_[desired.id];
   if (led_group.term != group.raft().term()) {
-    led_group = {
-        group.raft().term(),        now_, Index(), Instant(), now_ + options_.balance_after,
-        meta::StepReason::kAsWanted};
+    led_group = {group.raft().term(), now_, Index(), Instant(), now_ + options_.balance_after};
   }
   queue_report(desired, group);
   const bool was_seen = !led_group.sampled_last_index.none();
@@ -364,7 +354,6 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
     led_group.sampled_last_index = group.raft().last_index();
     led_group.sampled_at = now_;
   }
-  led_group.reason = step.reason;
   if (!is_balanced(*map(), desired, node_.id())) {
     unbalanced_.insert(desired.id);
   }

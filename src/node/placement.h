@@ -93,9 +93,6 @@ class PlacementDriver {
   // Completes a rolling upgrade: enables the newest data format (format level) that any node
   // supports. Fails unless every node is alive and supports that level.
   void finalize_upgrade(Done done);
-  // Returns the reason why `group`, which this node leads, does not have its wanted placement.
-  // Returns kAsWanted if the placement is correct.
-  [[nodiscard]] meta::StepReason step_reason(GroupId group) const;
   // True if this node has been removed from the cluster. It learns of its removal from its own copy
   // of the cluster map, or from a peer's message.
   [[nodiscard]] bool is_removed() const;
@@ -117,7 +114,6 @@ class PlacementDriver {
     Index sampled_last_index;  // the leader's last index at an earlier pass; see leader_view()
     Instant sampled_at;
     Instant balance_at;
-    meta::StepReason reason = meta::StepReason::kAsWanted;
   };
   struct NodeLiveness {
     bool alive = false;

@@ -13,7 +13,7 @@
 #include <utility>
 #include <vector>
 
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "node/placement.h"
 #include "programs/sim/world/disk.h"
 #include "programs/sim/world/net.h"

@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "kv/state.h"
+#include "kv/machine/state.h"
 #include "redis/lua/lua.h"
 #include "redis/wire/reply_element.h"
 

@@ -191,7 +191,7 @@ class Store : public StoreView {
 
   // The work and memory that writes have consumed, to be charged to the command's budget. The cost
   // includes the store's own writes, such as updating indexes and removing expired keys. It
-  // depends only on the logical sizes of the changes (kv/change_cost.h).
+  // depends only on the logical sizes of the changes (kv/machine/change_cost.h).
   struct WriteCost {
     uint64_t steps = 0;         // since the last call, or the last begin() or undo()
     uint64_t memory_bytes = 0;  // old values and growth since the outermost begin()

@@ -3,9 +3,9 @@
 
 #include "base/prng.h"
 
-#include "resp/client.h"
-#include "resp/families.h"
-#include "resp/large_replies.h"
+#include "resp/client/client.h"
+#include "resp/client/large_replies.h"
+#include "resp/commands/families.h"
 
 namespace quorate::resp {
 

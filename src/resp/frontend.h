@@ -8,7 +8,7 @@
 #include <memory>
 #include <string>
 
-#include "resp/context.h"
+#include "resp/client/context.h"
 #include "resp/protocol/server.h"
 
 namespace quorate::resp {

@@ -11,11 +11,11 @@
 #include <vector>
 
 #include "kv/founded_test.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
 #include "meta/state.h"
 #include "redis/lua/lua.h"
-#include "resp/client.h"
-#include "resp/families.h"
+#include "resp/client/client.h"
+#include "resp/commands/families.h"
 #include "resp/frontend.h"
 #include "resp/protocol/testing.h"
 #include "state/listeners_test.h"

@@ -16,7 +16,7 @@
 #include "server/access/certificates.h"
 #include "server/all_services.h"
 #include "server/cache_service_host.h"
-#include "server/console/transfer.h"
+#include "server/console/leadership_transfer.h"
 #include "server/processes.h"
 #include "server/quorum_risks.h"
 #include "server/set_metric.h"

@@ -4,14 +4,14 @@
 #include <vector>
 
 #include "http/bind_verbs.h"
-#include "resp/families.h"
-#include "resp/verb_rows.h"
+#include "resp/commands/families.h"
+#include "resp/commands/verb_commands.h"
 #include "server/all_services.h"
-#include "service/cache/api/protocols.h"
-#include "service/lock/api/protocols.h"
-#include "service/queue/api/protocols.h"
-#include "service/stream/api/protocols.h"
-#include "service/task/api/protocols.h"
+#include "service/cache/frontend/protocols.h"
+#include "service/lock/frontend/protocols.h"
+#include "service/queue/frontend/protocols.h"
+#include "service/stream/frontend/protocols.h"
+#include "service/task/frontend/protocols.h"
 
 namespace quorate::server {
 namespace {

@@ -5,7 +5,7 @@
 #pragma once
 
 #include "http/bind_verbs.h"
-#include "resp/table.h"
+#include "resp/commands/command_table.h"
 
 namespace quorate::server {
 

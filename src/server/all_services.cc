@@ -4,13 +4,13 @@
 #include <algorithm>
 
 #include "base/assert.h"
-#include "kv/api/describe.h"
+#include "kv/frontend/describe.h"
 #include "meta/state.h"
-#include "service/cache/api/describe.h"
-#include "service/lock/api/describe.h"
-#include "service/queue/api/describe.h"
-#include "service/stream/api/describe.h"
-#include "service/task/api/describe.h"
+#include "service/cache/frontend/describe.h"
+#include "service/lock/frontend/describe.h"
+#include "service/queue/frontend/describe.h"
+#include "service/stream/frontend/describe.h"
+#include "service/task/frontend/describe.h"
 
 namespace quorate::server {
 

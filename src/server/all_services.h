@@ -5,7 +5,7 @@
 
 #include <span>
 
-#include "kv/large_reply.h"
+#include "kv/machine/large_reply.h"
 #include "state/registry.h"
 #include "verb/service_info.h"
 

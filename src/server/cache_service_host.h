@@ -15,8 +15,8 @@
 #include "coherence/front.h"
 #include "node/node.h"
 #include "server/default_keyspace_binder.h"
-#include "service/cache/api/redis_backing.h"
 #include "service/cache/caches.h"
+#include "service/cache/frontend/redis_backing.h"
 
 namespace quorate::server {
 

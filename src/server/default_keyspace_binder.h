@@ -6,7 +6,7 @@
 
 #include <vector>
 
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "node/node.h"
 
 namespace quorate::server {

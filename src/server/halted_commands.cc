@@ -7,7 +7,7 @@
 #include <string_view>
 
 #include "base/codec.h"
-#include "resp/diagnostics.h"
+#include "resp/client/diagnostics.h"
 #include "server/kv_work.h"
 #include "server/long_command_monitor.h"
 

@@ -9,9 +9,9 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "kv/commands.h"
-#include "kv/redis_executor.h"
-#include "kv/state.h"
+#include "kv/machine/redis_executor.h"
+#include "kv/machine/state.h"
+#include "kv/verbs/commands.h"
 #include "node/request/pacer.h"
 #include "redis/command.h"
 #include "state/decimal.h"

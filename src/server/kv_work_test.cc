@@ -8,8 +8,8 @@
 #include <utility>
 #include <vector>
 
-#include "kv/api.h"
-#include "kv/state.h"
+#include "kv/client/api.h"
+#include "kv/machine/state.h"
 #include "node/request/pacer.h"
 #include "service/cache/kv_rule.h"
 

@@ -5,7 +5,7 @@
 #include <optional>
 #include <utility>
 
-#include "resp/client.h"
+#include "resp/client/client.h"
 #include "resp/protocol/server.h"
 #include "server/all_services.h"
 #include "server/kv_work.h"

@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "base/metrics.h"
-#include "kv/api/http.h"
+#include "kv/frontend/http.h"
 #include "node/node.h"
 #include "server/logger.h"
 

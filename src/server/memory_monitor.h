@@ -18,7 +18,7 @@
 #include "base/function.h"
 #include "base/lifetime.h"
 #include "base/metrics.h"
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "meta/api.h"
 #include "node/node.h"
 #include "server/logger.h"

@@ -14,7 +14,6 @@
 // because the directory number follows from the node id.
 #pragma once
 
-#include <functional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -45,13 +44,10 @@ void renumber_process(Config& process_config, uint32_t node);
 // function also leaves a marker file in the data directory, so that the supervisor does not restart
 // the removed process.
 void record_removal(const Config& process_config, const Logger& log);
+// True if record_removal() has left its marker file.
+[[nodiscard]] bool was_removed(const Config& process_config);
 // Fails if the data directory has data for more processes than the setting `processes` would start.
 [[nodiscard]] Status check_process_directories(const Config& machine_config);
-
-// Forks a child for each process, which calls `serve`, and restarts children that die. Returns the
-// exit code. REQUIRES: this process has no other thread.
-[[nodiscard]] int supervise(const Config& machine_config, const Logger& log,
-                            const std::function<int(Config)>& serve);
 
 struct MetricsOfNode {
   NodeId node;

@@ -4,12 +4,16 @@
 #include <sys/stat.h>
 
 #include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstdio>
+#include <cstring>
 #include <map>
+#include <memory>
 #include <set>
 
 #include "base/text.h"
-#include "cli/access.h"
-#include "cli/files.h"
+#include "meta/grant_parser.h"
 #include "meta/state.h"
 #include "redis/messages.h"
 
@@ -105,6 +109,20 @@ Result<ProvisioningSpec::Keyspace> read_keyspace(const std::string& name, const 
   return keyspace;
 }
 
+Result<std::string> read_text_file(const std::string& path) {
+  const auto close = [](std::FILE* file) { (void)std::fclose(file); };
+  const std::unique_ptr<std::FILE, decltype(close)> file(std::fopen(path.c_str(), "rb"));
+  std::string text;
+  std::array<char, 4096> piece;
+  while (file != nullptr && std::ferror(file.get()) == 0) {
+    if (std::feof(file.get()) != 0) {
+      return text;
+    }
+    text.append(piece.data(), std::fread(piece.data(), 1, piece.size(), file.get()));
+  }
+  return Status(Code::kNotFound, "cannot read " + path + ": " + std::strerror(errno));
+}
+
 Result<std::string> read_password(const SectionKeys& keys, const std::string& file) {
   if (keys.contains("password") == keys.contains("password_file")) {
     return invalid("a user must have either 'password' or 'password_file'");
@@ -115,7 +133,7 @@ Result<std::string> read_password(const SectionKeys& keys, const std::string& fi
   }
   const std::string& path = keys.at("password_file").values[0];
   RETURN_IF_ERROR(check_private(path));
-  const Result<std::string> text = cli::read_file(path);
+  const Result<std::string> text = read_text_file(path);
   RETURN_IF_ERROR(text);
   return text->substr(0, text->find('\n'));
 }
@@ -150,7 +168,7 @@ Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionK
   }
   ProvisioningSpec::User user{name, *password};
   for (const std::string& text : keys.at("grants").values) {
-    const Result<meta::Grant> grant = cli::parse_grant(text, scope);
+    const Result<meta::Grant> grant = meta::parse_grant(text, scope);
     RETURN_IF_ERROR(grant);
     user.grants.push_back(*grant);
     user.grants.back().denied = denied.empty() ? 0 : rights::kDangerous;
@@ -188,7 +206,7 @@ Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
   if (config.declarations.empty()) {
     return spec;
   }
-  const Result<std::string> text = cli::read_file(config.declarations);
+  const Result<std::string> text = read_text_file(config.declarations);
   if (!text.ok()) {
     return invalid("declarations: " + text.status().message());
   }

@@ -11,7 +11,7 @@
 #include <utility>
 #include <vector>
 
-#include "kv/keyspaces.h"
+#include "kv/client/keyspaces.h"
 #include "listener/authenticator.h"
 #include "server/access/principal_admin.h"
 #include "server/config.h"

@@ -5,9 +5,9 @@
 #include <array>
 
 #include "http/testing.h"
-#include "kv/api/http.h"
 #include "kv/founded_test.h"
-#include "kv/state.h"
+#include "kv/frontend/http.h"
+#include "kv/machine/state.h"
 #include "listener/testing.h"
 #include "meta/state.h"
 #include "resp/frontend.h"
@@ -19,7 +19,7 @@
 #include "service/lock/api.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
-#include "service/stream/api/describe.h"
+#include "service/stream/frontend/describe.h"
 #include "service/task/state.h"
 
 namespace quorate::resp {

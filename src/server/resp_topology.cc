@@ -10,7 +10,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "http/json.h"
-#include "resp/families.h"
+#include "resp/commands/families.h"
 #include "server/config.h"
 #include "server/console/sample.h"
 

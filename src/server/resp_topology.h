@@ -8,8 +8,8 @@
 
 #include "node/node.h"
 #include "node/placement.h"
+#include "resp/client/topology.h"
 #include "resp/frontend.h"
-#include "resp/topology.h"
 
 namespace quorate::server {
 

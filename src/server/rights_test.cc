@@ -9,7 +9,7 @@
 #include <set>
 #include <string>
 
-#include "kv/state.h"
+#include "kv/machine/state.h"
 #include "service/cache/caches.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"

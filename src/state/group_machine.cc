@@ -279,8 +279,8 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
 }
 
 // The key-value machine enforces its own share of the budget, because it can tell cheap commands
-// from expensive ones (kv/key_store.h). The cache's commands cost nothing, and their senders rely
-// on every logged command taking effect.
+// from expensive ones (kv/machine/key_store.h). The cache's commands cost nothing, and their
+// senders rely on every logged command taking effect.
 bool GroupMachine::is_entry_full(ServiceId service) const {
   if (entry_steps_ <= kEntryOwnStepsMax || service == ServiceId::kCache) {
     return false;

@@ -5,7 +5,7 @@
 // A struct's fields() passes one "row" for each field to a visitor: the field's name, its rule, its
 // address, and a constant table that describes its type. Functions that are not templates read
 // these rows to parse arguments and print results (form.cc), to explain a violated limit
-// (check.cc), and to decode a response in a client (cli/client/verbs.cc). So a struct costs the
+// (check.cc), and to decode a response in a client (clients/http/verbs.cc). So a struct costs the
 // compiler one short function for reading and one for filling, regardless of the number of
 // protocols.
 //

@@ -10,7 +10,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "base/shrink.h"
-#include "wal/persistent_read.h"
+#include "wal/retrying_read.h"
 
 namespace quorate::wal {
 namespace {

@@ -17,7 +17,7 @@
 #include "base/lifetime.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "wal/persistent_read.h"
+#include "wal/retrying_read.h"
 
 namespace quorate::wal {
 namespace {

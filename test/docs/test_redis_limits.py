@@ -4,9 +4,9 @@ import pathlib
 import re
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-SOURCES = ["kv/redis_executor.cc",
-           "base/limits.h", "listener/byte_budget.h", "resp/command.h", "resp/transaction.cc",
-           "resp/protocol/server.h", "resp/blocked_pop.h"]
+SOURCES = ["kv/machine/redis_executor.cc", "base/limits.h", "listener/byte_budget.h",
+           "resp/commands/command_spec.h", "resp/client/transaction.cc",
+           "resp/protocol/server.h", "resp/client/blocked_pop.h"]
 # The beginning of each row, and the constants whose values it must show.
 ROWS = {
     "one command": ["kRequestBytesMax", "kRespArgumentsMax"],
@@ -65,5 +65,6 @@ def test_each_documented_limit_matches_the_code():
 
 def test_each_limit_of_the_redis_port_is_documented():
     limits = set(re.findall(r"\b(k(?:Resp|Redis)\w+Max) =", CODE))
-    limits |= set(re.findall(r"\b(k\w+Max) =", (ROOT / "src/resp/transaction.cc").read_text()))
+    transaction = (ROOT / "src/resp/client/transaction.cc").read_text()
+    limits |= set(re.findall(r"\b(k\w+Max) =", transaction))
     assert not limits - INTERNAL - {name for names in ROWS.values() for name in names}

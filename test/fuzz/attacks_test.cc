@@ -18,7 +18,7 @@
 #include <sstream>
 
 #include "base/prng.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
 #include "redis/lua/lua.h"
 #include "test/fuzz/input_test.h"
 #include "testing/seed.h"

@@ -6,7 +6,7 @@
 
 #include "coherence/state.h"
 #include "kv/founded_test.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
 #include "meta/state.h"
 #include "server/all_services.h"
 #include "service/lock/state.h"

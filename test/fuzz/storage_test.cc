@@ -10,8 +10,8 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
-#include "programs/quorate/backup/backup_file.h"
-#include "programs/quorate/backup/plan.h"
+#include "programs/backup/backup_file.h"
+#include "programs/backup/plan.h"
 #include "test/fuzz/input_test.h"
 #include "wal/log_fixture_test.h"
 #include "wal/snapshot_store.h"

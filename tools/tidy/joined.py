@@ -31,8 +31,8 @@ def _names(file):
 
 
 def _unit(file, table):
-    """Returns a key that identifies the file's unity build; see cmake/folders.cmake."""
-    return table.unit_of(file.folder), file.is_test, "/api/cli" in file.path and not file.is_test
+    """Returns a key that identifies the file's unity build; see cmake/layers.cmake."""
+    return table.unit_of(file.folder), file.is_test
 
 
 def check(files, table):

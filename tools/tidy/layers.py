@@ -3,7 +3,7 @@
 
 A layer is a folder with a row in the table, plus its subfolders that have no row of their own.
 A row of the kind "part" orders the subfolders within one layer.
-cmake/layers.cmake reads the same table.
+declarations.py compares the table with the CMake files.
 
 python3 -m tidy.layers FOLDER <ARCHITECTURE.md prints the layer with which a folder is compiled.
 """
@@ -23,9 +23,17 @@ PUBLIC_HEADERS = "clients/include/quorate"
 class Row:
     may_include: list
     tests_also: list
-    pure: bool
-    is_part: bool
+    libraries: list
+    kinds: list
     line: int
+
+    @property
+    def pure(self):
+        return "pure" in self.kinds
+
+    @property
+    def is_part(self):
+        return "part" in self.kinds
 
 
 class Table:
@@ -33,6 +41,7 @@ class Table:
 
     def __init__(self, text):
         self.rows = {}
+        self.annexes = {}  # "`a` + `b`" in the table adds the folder b to the layer a
         self.findings = []
         inside = False
         for number, line in enumerate(text.splitlines(), 1):
@@ -42,12 +51,14 @@ class Table:
             elif not line.startswith("|"):
                 inside = False
             elif inside and not line.startswith("|---"):
-                row = Row(cells[1], cells[2], "pure" in cells[4], "part" in cells[4], number)
-                self._add(cells[0], row)
+                self._add(cells[0], Row(*cells[1:5], number))
         if not self.rows:
             self.findings.append(Finding(TABLE_FILE, 1, "layers", "the layer table is missing"))
 
     def _add(self, folders, row):
+        if folders[1:2] == ["+"]:
+            self.annexes[folders[2]] = folders[0]
+            folders = folders[:1]
         for folder in folders:
             if self.rows.setdefault(folder, row) is not row:
                 self.findings.append(
@@ -56,7 +67,8 @@ class Table:
     def find(self, folder):
         """Returns the layer of a folder and its row, or (None, None)."""
         while folder:
-            for name in (folder, _pattern_of(folder)):
+            folder = self.annexes.get(folder, folder)
+            for name in (folder, pattern_of(folder)):
                 if name in self.rows:
                     return folder, self.rows[name]
             folder = folder.rpartition("/")[0]
@@ -71,7 +83,7 @@ class Table:
         allowed = [layer, "base"] + row.may_include
         allowed += ["testing"] + row.tests_also if in_test else []
         allowed += [layer.rpartition("/")[0]] if ".." in allowed else []
-        return other is not None and (other in allowed or _pattern_of(other) in allowed)
+        return other is not None and (other in allowed or pattern_of(other) in allowed)
 
     def unit_of(self, folder):
         """Returns the layer with which a folder is compiled."""
@@ -83,12 +95,12 @@ class Table:
         return layer.rpartition("/")[0] if row and row.is_part else layer
 
 
-def _pattern_of(folder):
+def pattern_of(folder):
     return re.sub(r"^service/[a-z]+", "service/*", folder)
 
 
 def check_file(file, table):
-    if not _is_layered(file):
+    if not is_layered(file):
         return
     if table.find(file.folder)[0] is None:
         yield file.finding(1, "layers", f"the layer table has no row for {file.folder}")
@@ -115,7 +127,7 @@ def check_own_headers(files):
             yield file.finding(line, "headers", f'"{name}" comes first: it must compile alone')
 
 
-def _is_layered(file):
+def is_layered(file):
     roots = ("src/", "programs/", "clients/", "bench/", "test/")
     return file.is_cpp and file.path.startswith(roots)
 

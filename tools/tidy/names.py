@@ -20,8 +20,7 @@ MUTANT = re.compile(r"\bMUTANT\((\w+)\)")
 MUTANT_ROW = re.compile(r"^\s*\{\"(\w+)\",", re.M)
 READ_MESSAGE = re.compile(r"[.>]message\(\)\)?(?: [=!]= |\.(?:find|starts_with|ends_with)\()")
 # These call other programs, whose errors can only be recognised by their text.
-MEETS_OTHERS = re.compile(
-    r"clients/|bench/|programs/(worker|runner|stream)/|src/cli/|.*/cli[^/]*$")
+MEETS_OTHERS = re.compile(r"clients/|bench/|programs/(cli|worker|runner|stream)/")
 # These call the member function of raft::Few, which works.
 SHRINKS_FEW = ("src/raft/log.cc", "src/raft/message_test.cc")
 MUTANT_TABLE = "programs/sim/mutants.cc"

@@ -9,7 +9,9 @@ import re
 NUMBERS = "src/state/machine.h"
 # These folders name no service at all.
 GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/http/", "src/resp/protocol/",
-           "src/cli/", "programs/sim/world/")
+           "clients/http/", "programs/cli/", "programs/sim/world/")
+# The hand-written commands of the services are the exception within these folders.
+SERVICE_COMMANDS = "programs/cli/commands/"
 # A server file may name the service that it is named after. These files may name any service.
 LISTS = ("src/server/all_", "src/server/node_runtime.")
 # Maps (service, place) to the reason why the server's code there needs that service.
@@ -35,7 +37,7 @@ def names(file, service):
 
 def may_name(path, service):
     if not path.startswith("src/server/"):
-        return not path.startswith(GENERIC)
+        return path.startswith(SERVICE_COMMANDS) or not path.startswith(GENERIC)
     places = LISTS + tuple(place for of, place in FOUNDATIONS if of == service)
     return path.startswith(places) or bool({service, service + "s"} & set(re.split(r"[/_.]", path)))
 

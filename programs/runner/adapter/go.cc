@@ -115,9 +115,9 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
   if (flags.find("-p=") != std::string::npos || flags.find("profile") != std::string::npos) {
     line.other = "GOFLAGS";
   }
-  TestSpec unsharded_suite = make_go_suite("go test", line.packages);
+  TestSpec whole_suite = make_go_suite("go test", line.packages);
   if (request.shard_count <= 1 || !line.other.empty()) {
-    return unsharded_plan(std::move(unsharded_suite), request, "of " + line.other);
+    return unsharded_plan(std::move(whole_suite), request, "of " + line.other);
   }
   LaunchSpec list_command;
   list_command.words = {"go", "list", "-f",
@@ -125,8 +125,7 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
   list_command.words = concat(concat(list_command.words, line.build_flags), line.packages);
   const std::vector<std::string> packages = split_lines(capture_stdout(list_command).value_or(""));
   if (packages.empty()) {
-    return unsharded_plan(std::move(unsharded_suite), request,
-                          "'go list' failed or found no packages");
+    return unsharded_plan(std::move(whole_suite), request, "'go list' failed or found no packages");
   }
   DiscoveredTests found;
   // Packages without tests get a command too, because `go test` still compiles and vets them.

@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <memory>
 
-#include "kv/json_field.h"
-#include "kv/ordered.h"
+#include "kv/verbs/index_key.h"
+#include "kv/verbs/json_field.h"
 
 namespace quorate::sim {
 namespace {

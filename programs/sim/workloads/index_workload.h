@@ -20,7 +20,7 @@
 #include <utility>
 #include <vector>
 
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "programs/sim/workloads/services.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"

@@ -29,8 +29,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "kv/answers.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
+#include "kv/verbs/results.h"
 
 namespace quorate::sim {
 

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "kv/ordered.h"
+#include "kv/verbs/index_key.h"
 
 namespace quorate::sim {
 namespace {

@@ -5,7 +5,7 @@
 #include <iterator>
 #include <utility>
 
-#include "kv/commands.h"
+#include "kv/verbs/commands.h"
 
 namespace quorate::sim {
 

@@ -10,7 +10,7 @@
 #include "base/text.h"
 #include "redis/call.h"
 #include "redis/wire/reply_element.h"
-#include "resp/families.h"
+#include "resp/commands/families.h"
 #include "resp/frontend.h"
 
 namespace quorate::sim {

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "redis/command.h"
 
 namespace quorate::sim {

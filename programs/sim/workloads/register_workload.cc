@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "programs/sim/world/register_machine.h"
 #include "service/cache/kv_rule.h"
 #include "state/slots.h"

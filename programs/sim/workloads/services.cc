@@ -2,7 +2,7 @@
 #include "programs/sim/workloads/services.h"
 
 #include "coherence/state.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
 #include "meta/state.h"
 #include "programs/sim/workloads/queue_admin_workload.h"
 #include "programs/sim/workloads/redis_connection.h"

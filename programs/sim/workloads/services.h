@@ -2,8 +2,8 @@
 // The services of a simulation, and the frontends through which their clients reach them.
 #pragma once
 
-#include "kv/api.h"
-#include "kv/watches.h"
+#include "kv/client/api.h"
+#include "kv/client/watches.h"
 #include "programs/sim/world/cluster.h"
 #include "service/lock/api.h"
 #include "service/lock/detector.h"

@@ -111,8 +111,7 @@ void TaskWorkload::request_tasks(Worker& worker) {
   }
   ++worker.lease_request_number;
   const bool uses_fetch_assigned = worker.is_push_mode && !prng_.bernoulli(1, 4);
-  worker.is_push_mode =
-      uses_fetch_assigned;  // after a LeaseTasks, its response says whether push mode is on
+  worker.is_push_mode = uses_fetch_assigned;  // after a LeaseTasks, the response decides
   const auto responded = std::make_shared<bool>(false);
   const auto on_answer = [this, &worker, responded, incarnation = worker.incarnation,
                           number = worker.lease_request_number](

@@ -8,7 +8,7 @@
 #include "base/text.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/csv.h"
-#include "programs/stream/connectors/exact.h"
+#include "programs/stream/connectors/lossless_cast.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"

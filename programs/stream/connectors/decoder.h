@@ -18,8 +18,8 @@
 
 #include "programs/stream/connectors/changelog_decoder.h"
 #include "programs/stream/connectors/json.h"
-#include "programs/stream/kernel/batch.h"
-#include "programs/stream/kernel/engine.h"
+#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/engine/kernel/engine.h"
 
 namespace quorate::stream {
 
@@ -134,7 +134,7 @@ class RowDecoder {
   std::vector<bool> found_;  // for each of shape_.names: seen in some line
   // DuckDB's parser fails on a JSON line that lacks a field. If this flag is true, json_ first adds
   // the missing fields to each line. That extra pass is turned on once a batch has failed to
-  // decode, or from the start if it must also check values for rounding (exact.h).
+  // decode, or from the start if it must also check values for rounding (lossless_cast.h).
   bool has_missing_fields_ = false;
   std::vector<std::string> completed_lines_;  // the lines with missing fields added
   std::optional<ChangelogDecoder> changelog_decoder_;

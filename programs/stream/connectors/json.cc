@@ -9,7 +9,7 @@
 #include <limits>
 
 #include "base/text.h"
-#include "programs/stream/connectors/exact.h"
+#include "programs/stream/connectors/lossless_cast.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {

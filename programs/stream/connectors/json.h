@@ -14,8 +14,8 @@
 
 #include "base/status.h"
 #include "programs/stream/connectors/names.h"
-#include "programs/stream/kernel/batch.h"
-#include "programs/stream/kernel/plan.h"
+#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/engine/kernel/plan.h"
 
 namespace quorate::stream {
 
@@ -79,7 +79,7 @@ class JsonScanner {
 // DuckDB's JSON functions fail if an object lacks a field, at any depth. So missing fields are
 // added as null, and a field whose name differs only in case (names.h) is renamed. Everything else
 // is copied unchanged, whether it is valid or not. The same pass finds values that a cast would
-// round (exact.h).
+// round (lossless_cast.h).
 class JsonFieldCompleter {
  public:
   // Writes the rewritten object to `result`. Returns false if the text is not an object or is

@@ -10,7 +10,7 @@
 
 #include "base/histogram.h"
 #include "programs/stream/connectors/decoder.h"
-#include "programs/stream/kernel/engine.h"
+#include "programs/stream/engine/kernel/engine.h"
 
 namespace quorate::stream {
 

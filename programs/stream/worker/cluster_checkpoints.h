@@ -9,7 +9,7 @@
 #include <string_view>
 #include <vector>
 
-#include "programs/stream/checkpoints.h"
+#include "programs/stream/engine/checkpoint_storage.h"
 #include "programs/stream/worker/assignment.h"
 #include "programs/stream/worker/s3_bucket.h"
 

@@ -17,11 +17,11 @@
 #include <utility>
 
 #include "base/text.h"
-#include "programs/stream/job.h"
+#include "programs/stream/connectors/cluster/cluster_table_connector.h"
+#include "programs/stream/engine/job.h"
+#include "programs/stream/flink/job.h"
 #include "programs/stream/worker/assignment.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
-#include "programs/stream/worker/cluster_table_connector.h"
-#include "programs/stream/worker/flink_job.h"
 
 namespace quorate::stream {
 namespace {

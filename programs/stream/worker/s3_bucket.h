@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "cli/client/http_client.h"
+#include "clients/http/http_client.h"
 
 namespace quorate::stream::s3 {
 

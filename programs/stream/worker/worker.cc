@@ -24,7 +24,7 @@
 
 #include "base/text.h"
 #include "os/process.h"
-#include "programs/stream/checkpoints.h"
+#include "programs/stream/engine/checkpoint_storage.h"
 
 namespace quorate::stream {
 

@@ -859,16 +859,15 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
   std::unique_ptr<state::GroupMachine> machine = replicas_.new_machine(log.group);
   Stamp stamp;
   const Index index = restored.snapshot.index;
-  const Status restore_status =
-      index.none() ? Status() : restore_machine(log.group, *machine, stamp);
+  const Status status = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
   // kPreconditionFailed means that a newer release wrote the snapshot. The node then starts with
   // this replica halted. Any other error keeps the node from starting.
-  if (!restore_status.ok() && restore_status.code() != Code::kPreconditionFailed) {
-    return restore_status;
+  if (!status.ok() && status.code() != Code::kPreconditionFailed) {
+    return status;
   }
   Group& group = replicas_.add(log.group, {std::move(restored), std::move(machine), stamp});
-  if (!restore_status.ok()) {
-    group.halt("snapshot " + std::to_string(index.value()) + ": " + restore_status.message());
+  if (!status.ok()) {
+    group.halt("snapshot " + std::to_string(index.value()) + ": " + status.message());
   }
   if (group.raft().has_ready()) {
     scheduler_.mark_dirty(group);  // a sole voter campaigns at once

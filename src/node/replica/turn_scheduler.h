@@ -30,7 +30,7 @@
 #include "base/time.h"
 #include "node/runtime/context.h"
 #include "node/runtime/ticker.h"
-#include "node/serving/rounds.h"
+#include "node/serving/batching_policy.h"
 #include "node/storage/flush_wait_queue.h"
 #include "state/proposer.h"
 

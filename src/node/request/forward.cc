@@ -307,7 +307,6 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedReques
   const Duration remaining = request->deadline - now;
   std::string bytes = encode_request(*request, remaining);
   request->sent_at = now;
-  ++sent_count_;
   if (is_probe(*request)) {
     const bool is_leader = target == delegate_.leader_of(request->group);
     retry_queues_.at(request->group).guessed_leader = is_leader ? NodeId() : target;

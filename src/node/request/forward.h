@@ -196,7 +196,6 @@ class Forwarder {
   // Retries the requests that wait for a leader, and fails those whose deadline has passed.
   void tick(Instant now);
   [[nodiscard]] size_t waiting_count() const { return parked_.size() + queued_count_; }
-  [[nodiscard]] uint64_t sent_count() const { return sent_count_; }
 
  private:
   using Requests = std::deque<std::unique_ptr<ForwardedRequest>>;
@@ -247,7 +246,6 @@ class Forwarder {
   // have overtaken them, so they must not be retried.
   std::set<uint64_t> timed_out_probes_;
   Instant retry_at_;
-  uint64_t sent_count_ = 0;
   ObjectLifetime lifetime_;
 };
 

@@ -52,7 +52,8 @@ class HeavyCommandQueue {
  public:
   // A command counts as heavy if it makes a replica write or copy at least this many bytes. Smaller
   // commands wait only behind commands on the same keys. The threshold is just high enough that a
-  // batch of pipelined Redis commands (src/resp/pipeline.cc) is not heavy because of its size.
+  // batch of pipelined Redis commands (src/resp/client/pipeline.cc) is not heavy because of its
+  // size.
   static constexpr uint64_t kHeavyBytes = 1'250'000;
   // The maximum rate at which this node's heavy commands may make replicas write or copy bytes. A
   // replica copies several GiB per second, so even several nodes use only a small share of its

@@ -4,7 +4,7 @@
 
 #include <string>
 
-#include "kv/commands.h"
+#include "kv/verbs/commands.h"
 #include "node/one_node_test.h"
 #include "node/request/forward.h"
 #include "service/cache/kv_rule.h"

@@ -6,9 +6,9 @@
 
 #include "base/ids.h"
 #include "base/time.h"
+#include "node/serving/batching_policy.h"
 #include "node/serving/read_index_queue.h"
 #include "node/serving/response_windows.h"
-#include "node/serving/rounds.h"
 #include "state/batch.h"
 #include "state/proposer.h"
 

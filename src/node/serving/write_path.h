@@ -89,8 +89,8 @@ class WritePath final : private state::AnswerSink {
   // scripts of users other than `user`, and little on the scripts of `user`.
   [[nodiscard]] bool is_saturated_by_others(uint32_t user, Instant now) const;
   // The groups of a node propose together, in rounds, to share syncs and frames (BatchingPolicy in
-  // rounds.h). Returns true once this group has applied the entry that it proposed in its round.
-  // The caller must call leave_round() then, and whenever the replica's role changes.
+  // batching_policy.h). Returns true once this group has applied the entry that it proposed in its
+  // round. The caller must call leave_round() then, and whenever the replica's role changes.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }

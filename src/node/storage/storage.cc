@@ -8,7 +8,7 @@
 #include "base/codec.h"
 #include "base/crc.h"
 #include "base/limits.h"
-#include "wal/persistent_read.h"
+#include "wal/retrying_read.h"
 
 namespace quorate::node {
 namespace {

@@ -2,7 +2,7 @@
 // The KV.* commands on keys: SET, GET, DEL and INCR with versions, revisions and conditions.
 //
 // The commands named _KV.* are internal. The HTTP and embedded APIs use them, because they need
-// more fields than the public replies have. kv/redis_translator.cc decodes these replies by
+// more fields than the public replies have. kv/client/redis_translator.cc decodes these replies by
 // position, so it must change whenever their fields do.
 #include <algorithm>
 

@@ -20,8 +20,8 @@
 #include <vector>
 
 #include "base/lifetime.h"
-#include "kv/state.h"
-#include "resp/backend.h"
+#include "kv/machine/state.h"
+#include "resp/client/backend.h"
 
 namespace quorate::resp {
 

@@ -3,8 +3,8 @@
 
 #include <algorithm>
 
-#include "resp/families.h"
-#include "resp/reply_target.h"
+#include "resp/client/reply_target.h"
+#include "resp/commands/families.h"
 
 namespace quorate::resp {
 namespace {

@@ -11,9 +11,9 @@
 #include <string>
 #include <vector>
 
-#include "resp/backend.h"
+#include "resp/client/backend.h"
+#include "resp/client/topology.h"
 #include "resp/pubsub/subscribers.h"
-#include "resp/topology.h"
 
 namespace quorate::resp {
 

@@ -6,8 +6,8 @@
 
 #include "base/assert.h"
 #include "base/mutant.h"
-#include "resp/families.h"
-#include "resp/reply_target.h"
+#include "resp/client/reply_target.h"
+#include "resp/commands/families.h"
 
 namespace quorate::resp {
 namespace {

@@ -29,11 +29,11 @@
 #include "base/glob.h"
 #include "base/lifetime.h"
 #include "redis/messages.h"
-#include "resp/backend.h"
+#include "resp/client/backend.h"
+#include "resp/client/login_state.h"
+#include "resp/client/topology.h"
 #include "resp/protocol/connection.h"
 #include "resp/pubsub/subscription_registrar.h"
-#include "resp/scope.h"
-#include "resp/topology.h"
 
 namespace quorate::resp {
 

@@ -32,11 +32,11 @@
 
 #include "base/lifetime.h"
 #include "redis/command.h"
-#include "resp/backend.h"
+#include "resp/client/backend.h"
+#include "resp/client/login_state.h"
 #include "resp/protocol/connection.h"
 #include "resp/pubsub/feed.h"
 #include "resp/pubsub/subscribers.h"
-#include "resp/scope.h"
 
 namespace quorate::resp {
 

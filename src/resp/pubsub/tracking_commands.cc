@@ -2,9 +2,9 @@
 // CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
 #include <algorithm>
 
-#include "resp/families.h"
+#include "resp/client/reply_target.h"
+#include "resp/commands/families.h"
 #include "resp/pubsub/tracking.h"
-#include "resp/reply_target.h"
 
 namespace quorate::resp {
 namespace {

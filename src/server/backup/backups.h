@@ -29,7 +29,7 @@
 #include "base/lifetime.h"
 #include "base/metrics.h"
 #include "http/router.h"
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "meta/api.h"
 #include "node/node.h"
 #include "node/placement.h"

@@ -8,8 +8,8 @@
 #include "http/arguments.h"
 #include "http/json.h"
 #include "server/cache_service_host.h"
+#include "server/console/leadership_transfer.h"
 #include "server/console/services.h"
-#include "server/console/transfer.h"
 
 namespace quorate::server {
 

@@ -21,7 +21,7 @@
 #include "server/console/busy_locks_handler.h"
 #include "server/console/cluster_metrics_view.h"
 #include "server/console/event_detector.h"
-#include "server/console/live.h"
+#include "server/console/live_feed.h"
 #include "server/console/sample.h"
 #include "server/console/sampler.h"
 

@@ -56,7 +56,7 @@ struct NodeSample {
 // The first byte of a request from one node to another says what the request asks for.
 inline constexpr uint8_t kAsksForSample = 1;
 inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks_handler.h
-inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
+inline constexpr uint8_t kAsksForTransfer = 3;  // leadership_transfer.h
 inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
 inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
 inline constexpr uint8_t kAsksForCursor = 7;    // a SCAN cursor (u64); returns its position
@@ -70,7 +70,7 @@ inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
 // string. The response is the byte kAsksForInterrupt and the number of affected clients (varint).
 inline constexpr uint8_t kAsksForInterrupt = 12;
 inline constexpr uint8_t kAsksForSkipVote = 13;    // server/skip_voting.h
-inline constexpr uint8_t kAsksForReplyPiece = 14;  // resp/large_replies.h
+inline constexpr uint8_t kAsksForReplyPiece = 14;  // resp/client/large_replies.h
 // The value 4 is taken by kAsksForCache (server/cache_service_host.h).
 
 struct SampleRequest {

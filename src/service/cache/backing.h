@@ -18,7 +18,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "service/cache/region_catalog.h"
 
 namespace quorate::service::cache {

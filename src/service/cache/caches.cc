@@ -9,7 +9,7 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "kv/commands.h"
+#include "kv/verbs/commands.h"
 #include "service/cache/caching_proposer.h"
 #include "service/cache/redis_address.h"
 #include "state/sessions.h"

@@ -27,9 +27,9 @@
 
 #include "base/caller.h"
 #include "base/status.h"
-#include "kv/api.h"
-#include "kv/commands.h"
-#include "kv/keyspaces.h"
+#include "kv/client/api.h"
+#include "kv/client/keyspaces.h"
+#include "kv/verbs/commands.h"
 #include "service/cache/backing.h"
 #include "service/cache/caching_proposer.h"
 #include "service/cache/region_catalog.h"

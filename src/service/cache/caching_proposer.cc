@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "coherence/home_store.h"
-#include "kv/answers.h"
-#include "kv/commands.h"
+#include "kv/verbs/commands.h"
+#include "kv/verbs/results.h"
 #include "service/cache/kv_rule.h"
 #include "state/routing.h"
 

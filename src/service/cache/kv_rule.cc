@@ -3,8 +3,8 @@
 
 #include <variant>
 
-#include "kv/commands.h"
-#include "kv/state.h"
+#include "kv/machine/state.h"
+#include "kv/verbs/commands.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -7,7 +7,7 @@
 
 #include "coherence/home_store.h"
 #include "coherence/rules.h"
-#include "kv/queries.h"
+#include "kv/verbs/queries.h"
 
 namespace quorate::service::cache {
 

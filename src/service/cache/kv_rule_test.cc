@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
-#include "kv/api.h"
-#include "kv/state.h"
+#include "kv/client/api.h"
+#include "kv/machine/state.h"
 #include "service/cache/caching_proposer.h"
 
 namespace quorate::service::cache {

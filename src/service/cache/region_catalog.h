@@ -21,7 +21,7 @@
 #include "base/function.h"
 #include "base/lifetime.h"
 #include "coherence/front.h"
-#include "kv/keyspaces.h"
+#include "kv/client/keyspaces.h"
 #include "meta/api.h"
 #include "service/cache/verbs.h"
 #include "state/proposer.h"

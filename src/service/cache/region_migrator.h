@@ -14,7 +14,7 @@
 
 #include "base/lifetime.h"
 #include "coherence/state.h"
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "service/cache/region_catalog.h"
 #include "service/cache/unlogged_regions.h"
 

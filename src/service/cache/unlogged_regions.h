@@ -23,7 +23,7 @@
 #include "base/lifetime.h"
 #include "coherence/front.h"
 #include "coherence/home_store.h"
-#include "kv/api.h"
+#include "kv/client/api.h"
 #include "service/cache/backing.h"
 #include "service/cache/region_catalog.h"
 #include "service/cache/verbs.h"

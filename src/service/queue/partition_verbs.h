@@ -17,7 +17,7 @@
 #include "base/caller.h"
 #include "base/hash.h"
 #include "base/limits.h"
-#include "service/queue/copy_verbs.h"
+#include "service/queue/backup_verbs.h"
 #include "service/queue/message_verbs.h"
 #include "service/queue/queue_verbs.h"
 

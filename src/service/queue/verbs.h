@@ -9,7 +9,7 @@
 
 #include <variant>
 
-#include "service/queue/copy_verbs.h"
+#include "service/queue/backup_verbs.h"
 #include "service/queue/message_verbs.h"
 #include "service/queue/partition_verbs.h"
 #include "service/queue/queue_verbs.h"

@@ -9,8 +9,8 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/limits.h"
-#include "service/task/choice.h"
-#include "service/task/fit.h"
+#include "service/task/scheduling_policy.h"
+#include "service/task/worker_matching.h"
 
 namespace quorate::service::task {
 

@@ -4,7 +4,7 @@
 // All persistent state is in a Table (record.h). State owns the components below, and passes each
 // command, timer and restored record to the right one. A component uses only those in lower rows:
 //
-//   WorkerCommandExecutor  the commands of workers, and scheduling (choice.h)
+//   WorkerCommandExecutor  the commands of workers, and scheduling (scheduling_policy.h)
 //   RunLifecycle           the commands on runs; long ones, such as cancelling, proceed in steps
 //   TaskLifecycle          the life cycle of one task
 //   SchedulerIndex         pools, runs and workers in memory

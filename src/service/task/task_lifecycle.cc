@@ -7,7 +7,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "service/task/fit.h"
+#include "service/task/worker_matching.h"
 
 namespace quorate::service::task {
 namespace {

@@ -10,10 +10,10 @@
 #include <string_view>
 #include <vector>
 
-#include "service/task/choice.h"
 #include "service/task/limits.h"
 #include "service/task/run_lifecycle.h"
 #include "service/task/scheduler_index.h"
+#include "service/task/scheduling_policy.h"
 #include "service/task/task_lifecycle.h"
 #include "service/task/verbs.h"
 #include "state/deadline_queue.h"

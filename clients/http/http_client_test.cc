@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests when HttpClient stops retrying, and which error it then reports.
+#include "clients/http/http_client.h"
+
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <chrono>
+#include <string>
+#include <thread>
+
+#include "testing/listener.h"
+
+namespace quorate::client {
+namespace {
+
+// Accepts one connection, and responds to its request with "503 Service Unavailable".
+void refuse_one_request(const testing::LoopbackListener& listener) {
+  const int connection = accept(listener.socket, nullptr, nullptr);
+  std::string head;
+  char byte = 0;
+  while (!head.ends_with("\r\n\r\n") && recv(connection, &byte, 1, 0) == 1) {
+    head += byte;
+  }
+  const std::string response =
+      "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+  (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
+  close(connection);
+}
+
+// The node does not respond to a second attempt, so a retry would make the outcome unknown.
+TEST(http_client, a_refused_write_is_not_retried_just_before_its_deadline) {
+  const testing::LoopbackListener listener;
+  std::thread node([&listener] { refuse_one_request(listener); });
+  Options options;
+  options.nodes = {listener.address};
+  options.timeout = Duration::millis(2'500);
+  // This callback delays the retry until only the last fifth of the timeout is left.
+  options.on_retry = [](const Status&, Duration since) {
+    std::this_thread::sleep_for(std::chrono::nanoseconds((Duration::seconds(2) - since).nanos()));
+  };
+  HttpClient client(options);
+  const Result<HttpResponse> response = client.call({.method = "PUT", .target = "/v1/kv/a"});
+  shutdown(listener.socket, SHUT_RDWR);
+  node.join();
+  EXPECT_EQ(response.status().code(), Code::kUnavailable) << response.status().to_string();
+}
+
+}  // namespace
+}  // namespace quorate::client

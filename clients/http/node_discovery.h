@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+// NodeDiscovery: discovers the nodes of a cluster that a program was not configured with, so that a
+// long-running program keeps working after the configured nodes are gone.
+//
+// Clients created from copies of one Options share this object. It is thread-safe.
+#pragma once
+
+#include <chrono>
+#include <map>
+#include <mutex>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "clients/http/http_client.h"
+
+namespace quorate::client {
+
+// Pins the cluster that a program talks to. The first response identifies it, and nodes
+// of any other cluster reject the requests from then on. If most of the configured addresses lead
+// to the same other cluster, the program assumes that its cluster was replaced, as after a restore,
+// and pins the new identity.
+class ClusterIdPin {
+ public:
+  // Returns the value of the header Quorate-Cluster, which makes nodes of other clusters reject a
+  // request: the id of the expected cluster, or "any" if that is not known yet.
+  [[nodiscard]] std::string expected_id();
+  // Records the cluster id that `node` has sent in the Quorate-Cluster header of a response.
+  void record(const Options& options, const std::string& node, std::string_view cluster);
+
+ private:
+  std::mutex mutex_;
+  std::string cluster_;
+  std::map<std::string, std::string>
+      seen_cluster_ids_;  // the last identity seen at each configured address
+};
+
+class NodeDiscovery {
+ public:
+  ClusterIdPin cluster_pin;
+
+  // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
+  // the configured nodes fail. This happens at most once a minute. No request is sent in the first
+  // second after this object's creation, so that short-lived commands are not slowed down.
+  void refresh(const Options& options, const std::string& node);
+  // Probes the next discovered node in round-robin order. Returns its address if it responds and
+  // belongs to this cluster, and an empty string otherwise. Probing all nodes in one call could
+  // take long, because their advertised addresses may be unreachable from the client.
+  [[nodiscard]] std::string next(const Options& options);
+
+ private:
+  using Clock = std::chrono::steady_clock;
+
+  std::mutex mutex_;  // guards the members below; never held during a request
+  Clock::time_point refresh_at_ = Clock::now() + std::chrono::seconds(1);
+  std::string cluster_;
+  std::vector<std::string> addresses_;
+  size_t position_ = 0;
+};
+
+}  // namespace quorate::client

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests when a request, and especially a password, is sent to a node that the user did not name.
+#include "clients/http/node_discovery.h"
+
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <atomic>
+#include <memory>
+#include <mutex>
+#include <string>
+#include <thread>
+
+#include "testing/listener.h"
+
+namespace quorate::client {
+namespace {
+
+// Responds to every request with the same body, and records the request headers.
+class FakeNode {
+ public:
+  ~FakeNode() { stop(); }
+
+  void serve(const std::string& body) {
+    thread_ = std::thread([this, body] {
+      for (int one = accept(listener_.socket, nullptr, nullptr); one >= 0;
+           one = accept(listener_.socket, nullptr, nullptr)) {
+        answer(one, body);
+        close(one);
+      }
+    });
+  }
+  void stop() {
+    if (thread_.joinable()) {
+      shutdown(listener_.socket, SHUT_RDWR);
+      thread_.join();
+    }
+  }
+  [[nodiscard]] const std::string& address() const { return listener_.address; }
+  [[nodiscard]] std::string heads() const {
+    const std::lock_guard lock(mutex_);
+    return heads_;
+  }
+
+ private:
+  void answer(int connection, const std::string& body) {
+    std::string head;
+    char piece[1'024];
+    while (head.find("\r\n\r\n") == std::string::npos) {
+      const ssize_t count = recv(connection, piece, sizeof piece, 0);
+      if (count <= 0) {
+        return;
+      }
+      head.append(piece, static_cast<size_t>(count));
+    }
+    {
+      const std::lock_guard lock(mutex_);
+      heads_ += head;
+    }
+    const std::string response =
+        "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: " + std::to_string(body.size()) +
+        "\r\n\r\n" + body;
+    (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
+  }
+
+  const testing::LoopbackListener listener_;
+  std::thread thread_;
+  mutable std::mutex mutex_;
+  std::string heads_;
+};
+
+// The configured node advertises a second node and then stops. Returns the requests that the second
+// node received.
+std::string sent_to_the_other(Options options) {
+  FakeNode given;
+  FakeNode other;
+  const std::string status = R"({"cluster":"7","nodes":[{"http":")" + other.address() + R"("}]})";
+  given.serve(status);
+  other.serve(status);
+  options.nodes = {given.address()};
+  options.discovery = std::make_shared<NodeDiscovery>();
+  HttpClient client(options);
+  const auto has_learnt = [&given] {
+    return given.heads().find("/cluster/status") != std::string::npos;
+  };
+  for (int tries = 0; tries < 3'000 && !has_learnt(); ++tries) {
+    EXPECT_TRUE(client.call({.target = "/v1/kv/a", .idempotent = true}).ok());
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+  EXPECT_TRUE(has_learnt());
+  given.stop();
+  (void)client.call({.target = "/v1/kv/b", .idempotent = true});
+  return other.heads();
+}
+
+TEST(other_nodes, are_used_when_no_given_node_responds) {
+  EXPECT_NE(sent_to_the_other({}).find("/v1/kv/b"), std::string::npos);
+}
+
+TEST(other_nodes, get_no_password_or_token_unless_a_certificate_proves_who_they_are) {
+  constexpr Duration kTimeout = Duration::seconds(1);
+  EXPECT_EQ(sent_to_the_other({.timeout = kTimeout, .token = "secret"}), "");
+  EXPECT_EQ(sent_to_the_other({.timeout = kTimeout, .user = "ann", .password = "secret"}), "");
+}
+
+}  // namespace
+}  // namespace quorate::client

@@ -1,0 +1,848 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/backup/logical_restore.h"
+
+#include <algorithm>
+#include <boost/json/serialize.hpp>
+#include <map>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "kv/client/keyspaces.h"
+#include "kv/machine/state.h"
+#include "meta/state.h"
+#include "programs/cli/commands/migrate/batch_uploader.h"
+#include "programs/cli/commands/migrate/key_copier.h"
+#include "programs/cli/requests.h"
+#include "programs/cli/table.h"
+#include "programs/cli/verb_call.h"
+#include "redis/command.h"
+#include "service/cache/region_catalog.h"
+#include "service/queue/partition_router.h"
+#include "service/queue/state.h"
+#include "service/stream/state.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace cache = service::cache;
+namespace queue = service::queue;
+namespace stream = service::stream;
+using state::ServiceId;
+
+// Runs a query on a state machine that was rebuilt from the backup. REQUIRES: the query cannot
+// fail.
+template <class M, class V>
+typename V::Answer run_query(const M& machine, const V& query, Stamp now) {
+  return std::get<typename V::Answer>(machine.query(query, now));
+}
+
+// Runs Redis commands on a group that was rebuilt from the backup, so that read_keys() can read it
+// like a server. The commands are applied as log entries, because a query has a limit on its work
+// that a large key could exceed.
+class RebuiltGroupEndpoint final : public RedisEndpoint {
+ public:
+  RebuiltGroupEndpoint(RebuiltState& group, kv::KeyspaceId keyspace, Stamp now)
+      : group_(group), keyspace_(keyspace), now_(now) {}
+
+  Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
+    std::vector<ReplyTree> replies;
+    for (const Strings& command : commands) {
+      std::string words;
+      redis::append_command(std::vector<std::string_view>(command.begin(), command.end()), words);
+      std::string body;
+      kv::encode(kv::RedisBatch{.keyspace = kv::parent_keyspace(keyspace_),
+                                .db = kv::db_of(keyspace_),
+                                .commands = words,
+                                .level = state::kFormatLevel},
+                 body);
+      const std::string encoded = group_.apply(ServiceId::kKv, body, now_);
+      const kv::Answer answer = kv::decode_answer(encoded);
+      if (const auto* const status = std::get_if<Status>(&answer)) {
+        return *status;
+      }
+      std::string_view reply = std::get<kv::RedisBatchResult>(answer).replies;
+      if (!kv::consume_reply(reply, replies.emplace_back())) {
+        return Status(Code::kInternal, command.front() + " cannot read a backup");
+      }
+    }
+    return replies;
+  }
+
+ private:
+  RebuiltState& group_;
+  const kv::KeyspaceId keyspace_;
+  const Stamp now_;
+};
+
+// Returns a hash tag whose keys are in the same slot as `key`. A temporary key needs this tag so
+// that it can be renamed to `key`.
+const std::string& hash_tag_for(std::string_view key) {
+  static const Strings kTags = [] {
+    Strings tags(kSlots);
+    for (uint32_t number = 0, missing = kSlots; missing > 0; ++number) {
+      std::string tag = "{" + std::to_string(number) + "}";
+      if (std::string& slot_tag = tags[slot_of(tag)]; slot_tag.empty()) {
+        slot_tag = std::move(tag);
+        --missing;
+      }
+    }
+    return tags;
+  }();
+  return kTags[slot_of(key)];
+}
+
+// Counts how many keys an AtomicKeyWriter has stored, and how many it has skipped because a client
+// created a key of the same name during the restore.
+class KeyCountingEndpoint final : public RedisEndpoint {
+ public:
+  explicit KeyCountingEndpoint(RedisEndpoint& target) : target_(target) {}
+
+  Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
+    Result<std::vector<ReplyTree>> replies = target_.run(commands);
+    for (size_t at = 0; replies.ok() && at < commands.size(); ++at) {
+      const std::string& name = commands[at].front();
+      const ReplyTree& reply = (*replies)[at];
+      if (reply.is_error() || (name != "SET" && !name.starts_with("RENAME"))) {
+        continue;
+      }
+      if (reply.is_null() || (name == "RENAMENX" && reply.number == 0)) {
+        ++skipped_;
+      } else {
+        ++stored_;
+      }
+    }
+    return replies;
+  }
+  [[nodiscard]] uint64_t stored() const { return stored_; }
+  [[nodiscard]] uint64_t skipped() const { return skipped_; }
+
+ private:
+  RedisEndpoint& target_;
+  uint64_t stored_ = 0;
+  uint64_t skipped_ = 0;
+};
+
+constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit of HPEXPIREAT
+constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
+constexpr int64_t kRemainderTtlMillis = 3'600'000;
+
+// AtomicKeyWriter builds each collection under a temporary key, which must expire if the restore is
+// killed. If that key is evicted meanwhile, the next command recreates it without a TTL. So
+// StagedKeyExpirer appends to each request a PEXPIRE NX for every temporary key that it writes.
+class StagedKeyExpirer final : public RedisEndpoint {
+ public:
+  explicit StagedKeyExpirer(RedisEndpoint& target) : target_(target) {}
+
+  Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
+    std::set<std::string> keys;
+    for (const Strings& command : commands) {
+      if (command.front() != "SET") {  // a string needs no temporary key
+        keys.insert(command[command.front() == "XGROUP" ? 2 : 1]);
+      }
+    }
+    std::vector<Strings> all_commands = commands;
+    for (const std::string& key : keys) {
+      all_commands.push_back({"PEXPIRE", key, std::to_string(kRemainderTtlMillis), "NX"});
+    }
+    Result<std::vector<ReplyTree>> replies = target_.run(all_commands);
+    RETURN_IF_ERROR(replies);
+    replies->resize(commands.size());
+    return replies;
+  }
+
+ private:
+  RedisEndpoint& target_;
+};
+
+// Writes keys into a cluster that may be in use, so that each appears as a whole or
+// not at all. A collection is built under a temporary name, and then renamed.
+//
+// The temporary key gets a long TTL once, when it is created, so that it expires if the restore is
+// interrupted. If the key lacks that TTL at the end, it was evicted and recreated meanwhile, and is
+// incomplete.
+class AtomicKeyWriter final : public KeySink {
+ public:
+  // `shift_millis` is added to all expiry times. With --shift-ttls it is the age of the backup, so
+  // that each key gets the TTL that it had left then.
+  AtomicKeyWriter(RedisEndpoint& target, bool keeps_existing, int64_t shift_millis,
+                  ProgressReporter& progress)
+      : target_(target),
+        expirer_(target),
+        writer_(expirer_),
+        keeps_existing_(keeps_existing),
+        shift_millis_(shift_millis),
+        progress_(progress) {}
+
+  Status add_command(const std::string& key, Strings command) override {
+    const std::string name = command.front();
+    size_t time_index = 0;
+    if (name == "SET") {
+      time_index = 4;
+    } else if (name.ends_with("PEXPIREAT")) {
+      time_index = 2;
+    } else {
+      time_index = command.size();
+    }
+    int64_t millis = 0;
+    if (time_index < command.size() && parse_whole_number(command[time_index], millis)) {
+      millis = std::min(millis + shift_millis_,
+                        name == "HPEXPIREAT" ? kFieldExpiryMillisMax : redis::kExpiryMillisMax);
+      command[time_index] = std::to_string(millis);
+    }
+    for (const std::string& word : command) {
+      progress_.add(word.size());
+    }
+    if (name == "SET") {
+      command.insert(command.end(), keeps_existing_ ? 1 : 0, "NX");
+      return writer_.add_command(key, std::move(command));
+    }
+    if (name == "DEL") {  // the first command of every collection
+      staged_.push_back(
+          {key, hash_tag_for(key) + ":quorate-restore:" + std::to_string(next_name_++)});
+    }
+    StagedKey& staged = staged_.back();
+    if (name == "PEXPIREAT") {
+      staged.expires_millis = millis;
+      return Status::success();
+    }
+    command[name == "XGROUP" ? 2 : 1] = staged.name;
+    if (name == "HPEXPIREAT") {
+      staged.last_field_expires_millis = std::max(staged.last_field_expires_millis, millis);
+      staged.field_expiries.push_back(std::move(command));
+      return Status::success();
+    }
+    if (name == "HSET") {
+      staged.fields += command.size() / 2 - 1;
+    }
+    RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
+    if (name == "DEL" || std::exchange(staged.is_created, true)) {
+      return Status::success();
+    }
+    return writer_.add_command(staged.name,
+                               {"PEXPIRE", staged.name, std::to_string(kTemporaryTtlMillis)});
+  }
+
+  Status finish() {
+    for (StagedKey& staged : staged_) {
+      for (Strings& command : staged.field_expiries) {
+        RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
+      }
+    }
+    RETURN_IF_ERROR(writer_.finish());
+    for (const StagedKey& staged : staged_) {
+      if (auto failure = writer_.failures.extract(staged.name)) {
+        failures.emplace(staged.key, failure.mapped());
+      }
+    }
+    failures.merge(writer_.failures);
+    for (size_t at = 0; at < staged_.size(); at += kKeysAtOnce) {
+      RETURN_IF_ERROR(
+          rename(std::span(staged_).subspan(at).first(std::min(kKeysAtOnce, staged_.size() - at))));
+    }
+    return Status::success();
+  }
+
+  // After an error, deletes the half-built collections, which still have temporary names. This
+  // frees their memory at once; the error may have been that the cluster reached its memory limit.
+  void discard() {
+    std::vector<Strings> commands;
+    for (const StagedKey& staged : staged_) {
+      commands.push_back({"DEL", staged.name});
+      if (commands.size() == kKeysAtOnce || &staged == &staged_.back()) {
+        (void)target_.run(std::exchange(commands, {}));
+      }
+    }
+  }
+
+ private:
+  struct StagedKey {
+    std::string key;
+    std::string name;  // the temporary key under which the collection is built
+    int64_t expires_millis = 0;
+    bool is_created = false;  // stays false for a hash whose fields have all expired
+    // The HPEXPIREAT commands of a hash. They are sent only after all fields are written. If they
+    // were sent earlier, all fields written so far could expire, which would delete the key.
+    std::vector<Strings> field_expiries = {};
+    int64_t last_field_expires_millis = 0;
+    size_t fields = 0;
+
+    [[nodiscard]] bool has_expired() const {
+      const auto is_past = [](int64_t millis) {
+        return millis != 0 && millis <= static_cast<int64_t>(now_millis());
+      };
+      return is_past(expires_millis) ||
+             (field_expiries.size() == fields && is_past(last_field_expires_millis));
+    }
+  };
+
+  Status rename(std::span<const StagedKey> staged_keys) {
+    std::vector<Strings> commands;
+    for (const StagedKey& staged : staged_keys) {
+      commands.push_back({"PTTL", staged.name});
+    }
+    const Result<std::vector<ReplyTree>> ttls = target_.run(std::exchange(commands, {}));
+    RETURN_IF_ERROR(ttls);
+    std::vector<const StagedKey*> ready;
+    for (size_t at = 0; at < staged_keys.size(); ++at) {
+      const StagedKey& staged = staged_keys[at];
+      const bool is_complete = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
+      if (staged.is_created && !is_complete && !staged.has_expired()) {
+        failures.emplace(staged.key, "the key was evicted or expired while it was being copied");
+      }
+      if (is_complete && !failures.contains(staged.key)) {
+        ready.push_back(&staged);
+      }
+    }
+    // Set the final expiry times, and check the replies before the keys get their real names. If
+    // the cluster refuses PEXPIREAT, for example after a clock jump, the key must not appear with
+    // the wrong TTL.
+    std::vector<const StagedKey*> expiring;
+    for (const StagedKey* staged : ready) {
+      if (staged->expires_millis != 0) {
+        expiring.push_back(staged);
+        commands.push_back({"PEXPIREAT", staged->name, std::to_string(staged->expires_millis)});
+      }
+    }
+    RETURN_IF_ERROR(run_for_keys(expiring, std::exchange(commands, {})));
+    // A key that must not expire needs a PERSIST to remove its temporary TTL. Send the PERSIST in
+    // the same request as the RENAME, so that an interruption leaves no permanent temporary key.
+    std::vector<const StagedKey*> command_keys;
+    for (const StagedKey* staged : ready) {
+      if (failures.contains(staged->key)) {
+        continue;
+      }
+      if (staged->expires_millis == 0) {
+        commands.push_back({"PERSIST", staged->name});
+      }
+      commands.push_back({keeps_existing_ ? "RENAMENX" : "RENAME", staged->name, staged->key});
+      command_keys.resize(commands.size(), staged);
+    }
+    for (const StagedKey& staged : staged_keys) {
+      commands.push_back({"DEL", staged.name});
+    }
+    return run_for_keys(command_keys, commands);
+  }
+
+  // Runs the commands, and records an error of `commands[i]` as a failure of the key
+  // `command_keys[i]`.
+  Status run_for_keys(const std::vector<const StagedKey*>& command_keys,
+                      const std::vector<Strings>& commands) {
+    if (commands.empty()) {
+      return Status::success();
+    }
+    const Result<std::vector<ReplyTree>> replies = target_.run(commands);
+    RETURN_IF_ERROR(replies);
+    for (size_t at = 0; at < command_keys.size(); ++at) {
+      const bool is_gone =
+          commands[at].front().starts_with("RENAME") && command_keys[at]->has_expired();
+      if ((*replies)[at].is_error() && !is_gone) {
+        failures.emplace(command_keys[at]->key, (*replies)[at].text);
+      }
+    }
+    return Status::success();
+  }
+
+  RedisEndpoint& target_;
+  StagedKeyExpirer expirer_;
+  KeyWriter writer_;
+  const bool keeps_existing_;
+  const int64_t shift_millis_;
+  ProgressReporter& progress_;
+  uint64_t next_name_ = random_id();
+  std::vector<StagedKey> staged_;
+};
+
+class LogicalRestorer {
+ public:
+  LogicalRestorer(CommandContext& context, const RestorePlan& plan,
+                  const LogicalRestoreOptions& options, ProgressReporter& progress,
+                  RestoreCounts& restored)
+      : context_(context),
+        plan_(plan),
+        options_(options),
+        progress_(progress),
+        restored_(restored),
+        backup_time_(Stamp::from_millis(static_cast<int64_t>(plan.as_of_ms()))),
+        now_(options.shifts_ttls ? backup_time_ : wall_time()) {}
+
+  Status run();
+
+ private:
+  static Stamp wall_time() { return Stamp::from_millis(static_cast<int64_t>(now_millis())); }
+
+  Status select_keyspaces(const meta::State& catalogue);
+  Status create_keyspace(kv::Keyspace& keyspace);
+  Status update_keyspace(const std::string& name, const boost::json::object& settings);
+  Status copy_group(uint32_t number);
+  Status copy_keys(RebuiltState& group, const kv::Keyspace& keyspace);
+  Status copy_page(RedisEndpoint& source, const std::string& keyspace, Strings keys);
+  Status copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace);
+  Status copy_queue(const queue::State& queues, const std::string& name);
+  [[nodiscard]] queue::Restore make_restore_command(const queue::ExportPage& page,
+                                                    uint64_t partitions) const;
+  Status copy_jobs(const stream::State& jobs);
+  Status copy_caches(const meta::State& catalogue);
+  Status finish();
+
+  CommandContext& context_;
+  const RestorePlan& plan_;
+  const LogicalRestoreOptions& options_;
+  ProgressReporter& progress_;
+  RestoreCounts& restored_;
+  const Stamp backup_time_;  // the moment of the backup
+  const Stamp now_;          // the time against which TTLs are judged
+  std::vector<kv::Keyspace> keyspaces_;
+  // The original settings of the queues, which are applied only after all messages are copied.
+  // Until then, each queue is paused and has no size limits, so that all messages fit and none is
+  // consumed early.
+  std::map<std::string, queue::Settings> queue_settings_;
+  std::set<std::pair<std::string, std::string>> indexes_;  // the keyspace and the request body
+};
+
+Status LogicalRestorer::run() {
+  const Result<RebuiltState> meta = plan_.rebuild(0, progress_);
+  RETURN_IF_ERROR(meta);
+  const auto& catalogue = meta->service<meta::State>(ServiceId::kMeta);
+  RETURN_IF_ERROR(select_keyspaces(catalogue));
+  for (kv::Keyspace& keyspace : keyspaces_) {
+    if (!options_.prefix.has_value()) {
+      RETURN_IF_ERROR(create_keyspace(keyspace));
+    }
+  }
+  for (uint32_t number = 1; number < plan_.groups(); ++number) {
+    if (!options_.keyspace.has_value() ||
+        std::ranges::count(keyspaces_.front().partitions, GroupId(number)) > 0) {
+      RETURN_IF_ERROR(copy_group(number));
+    }
+  }
+  if (!options_.prefix.has_value()) {
+    RETURN_IF_ERROR(finish());
+  }
+  if (options_.keyspace.has_value()) {
+    return Status::success();
+  }
+  return copy_caches(catalogue);
+}
+
+// ---- keyspaces ----------------------------------------------------------------------------------
+
+// Fills keyspaces_ with the keyspaces to restore. Each keyspace is followed by its Redis databases
+// 1 to 15, which have no settings of their own.
+Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
+  std::vector<kv::Keyspace> parents = {{.name = std::string(kv::kDefaultKeyspace)}};
+  for (uint32_t group = 1; group <= plan_.header().partitions; ++group) {
+    parents.front().partitions.emplace_back(group);
+  }
+  for (const meta::CatalogObject& object : catalogue.objects(ServiceId::kKv)) {
+    const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object.options);
+    RETURN_IF_ERROR(settings);
+    if (object.name == kv::kDefaultKeyspace) {
+      parents.front().settings = *settings;
+    } else if (settings->stage != kv::KeyspaceSettings::LifecycleStage::kDropping) {
+      parents.push_back({object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)), object.id,
+                         object.partitions, *settings});
+    }
+  }
+  for (const kv::Keyspace& parent : parents) {
+    keyspaces_.push_back(parent);
+    for (redis::DbIndex db = 1; db < redis::kDatabases; ++db) {
+      keyspaces_.push_back({.name = kv::name_of_database(db, parent.name),
+                            .id = kv::keyspace_of(parent.id, db),
+                            .partitions = parent.partitions});
+    }
+  }
+  if (!options_.keyspace.has_value()) {
+    return Status::success();
+  }
+  const Strings selected = selected_databases(options_);
+  std::erase_if(keyspaces_,
+                [&](const auto& each) { return std::ranges::count(selected, each.name) == 0; });
+  if (keyspaces_.empty()) {
+    return Status(Code::kNotFound, "there was no keyspace " +
+                                       escape_for_terminal(*options_.keyspace) +
+                                       " at the restore point");
+  }
+  for (const GroupId group : keyspaces_.front().partitions) {
+    if (!plan_.has_restore_point(group.value())) {
+      return Status(Code::kPreconditionFailed, "--at must give a revision for group " +
+                                                   std::to_string(group.value()) +
+                                                   ", which holds keys of that keyspace");
+    }
+  }
+  return Status::success();
+}
+
+// Creates the keyspace in the cluster. Its quota is only set by finish(), after the keys are
+// copied. An existing keyspace keeps its settings, with two exceptions. The default keyspace gets
+// those from the backup. A keyspace without a quota gets the backup's quota, because an interrupted
+// restore may have created it.
+Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
+  boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
+  if (keyspace.object == 0) {
+    const bool has_default_compression =
+        keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
+    if (has_default_compression) {
+      return Status::success();
+    }
+    return update_keyspace(keyspace.name, settings);
+  }
+  settings["name"] = keyspace.name;
+  settings["partitions"] = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
+  const Status status = post(context_, "/v1/keyspaces", settings).status();
+  if (status.code() != Code::kAlreadyExists) {
+    return status;
+  }
+  const Result<client::HttpResponse> existing =
+      context_.call({.target = "/v1/keyspaces/" + percent_encode(keyspace.name)});
+  if (get_number(response_object(existing), "keys_max") +
+          get_number(response_object(existing), "bytes_max") !=
+      0) {
+    keyspace.settings.keys_max = keyspace.settings.bytes_max = 0;
+  }
+  return existing.status();
+}
+
+Status LogicalRestorer::update_keyspace(const std::string& name,
+                                        const boost::json::object& settings) {
+  return context_
+      .write({.method = "PUT",
+              .target = "/v1/keyspaces/" + percent_encode(name),
+              .body = boost::json::serialize(settings)})
+      .status();
+}
+
+Status LogicalRestorer::finish() {
+  for (const kv::Keyspace& keyspace : keyspaces_) {
+    const kv::KeyspaceSettings& settings = keyspace.settings;
+    if (settings.keys_max != 0 || settings.bytes_max != 0) {
+      RETURN_IF_ERROR(update_keyspace(
+          keyspace.name, {{"keys_max", settings.keys_max}, {"bytes_max", settings.bytes_max}}));
+    }
+  }
+  for (const auto& [keyspace, body] : indexes_) {
+    const UrlBuilder url = UrlBuilder("/v1/kv:create_index").add("keyspace", keyspace);
+    RETURN_IF_ERROR(post(context_, url.text(), parse_object(body)));
+  }
+  for (const auto& [name, settings] : queue_settings_) {
+    RETURN_IF_ERROR(call_verb(context_, queue::make_configure_command(name, settings)));
+  }
+  return Status::success();
+}
+
+// ---- keys ---------------------------------------------------------------------------------------
+
+Status LogicalRestorer::copy_group(uint32_t number) {
+  Result<RebuiltState> group = plan_.rebuild(number, progress_);
+  RETURN_IF_ERROR(group);
+  progress_.begin("copying group " + std::to_string(number));
+  for (const kv::Keyspace& keyspace : keyspaces_) {
+    if (std::ranges::count(keyspace.partitions, GroupId(number)) > 0) {
+      RETURN_IF_ERROR(copy_keys(*group, keyspace));
+      if (!options_.prefix.has_value()) {
+        RETURN_IF_ERROR(copy_scripts(*group, keyspace));
+      }
+    }
+  }
+  if (options_.keyspace.has_value()) {
+    return Status::success();
+  }
+  std::set<std::string> queues;
+  if (options_.includes_queues) {
+    list_queues(*group, queues);
+  }
+  for (const std::string& name : queues) {
+    RETURN_IF_ERROR(copy_queue(group->service<queue::State>(ServiceId::kQueue), name));
+  }
+  return copy_jobs(group->service<stream::State>(ServiceId::kStream));
+}
+
+Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keyspace) {
+  RebuiltGroupEndpoint source(group, keyspace.id, now_);
+  std::string begin = options_.prefix.value_or("");
+  const std::string end = kv::prefix_end(begin);
+  for (bool has_more = true; has_more;) {
+    const kv::Scan scan{.keyspace = keyspace.id, .range = {begin, end}, .with_values = false};
+    const kv::ScanPage page =
+        run_query(group.service<kv::State>(ServiceId::kKv), scan, backup_time_);
+    Strings keys;
+    for (const kv::Item& item : page.items) {
+      if (item.expires <= now_) {
+        ++restored_.expired;
+      } else {
+        keys.emplace_back(item.key);
+      }
+    }
+    has_more = !page.resume.empty();
+    begin = std::string(page.resume) + '\0';
+    const Status status = copy_page(source, keyspace.name, std::move(keys));
+    if (status.code() == Code::kNotFound) {
+      return status.with_message(status.message() + " in the cluster; create it first");
+    }
+    RETURN_IF_ERROR(status);
+  }
+  return Status::success();
+}
+
+Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keyspace,
+                                  Strings keys) {
+  KeyspaceEndpoint target(context_, keyspace);
+  if (options_.keeps_existing) {
+    const Result<Strings> existing = existing_keys(target, keys);
+    RETURN_IF_ERROR(existing);
+    restored_.skipped_existing += std::erase_if(
+        keys, [&](const std::string& key) { return std::ranges::binary_search(*existing, key); });
+  }
+  KeyCountingEndpoint counter(target);
+  AtomicKeyWriter writer(counter, options_.keeps_existing,
+                         options_.shifts_ttls ? (wall_time() - backup_time_).millis() : 0,
+                         progress_);
+  Status status = read_keys(source, keys, writer);
+  if (status.ok()) {
+    status = writer.finish();
+  }
+  restored_.skipped_existing += counter.skipped();
+  restored_.keys += counter.stored();
+  if (!status.ok()) {
+    writer.discard();
+    return status;
+  }
+  restored_.expired += keys.size() - writer.failures.size() - counter.skipped() - counter.stored();
+  if (const auto first = writer.failures.begin();
+      restored_.failed == 0 && !writer.failures.empty()) {
+    restored_.first_failure =
+        escape_for_terminal(first->first) + " in " + keyspace + ": " + first->second;
+  }
+  restored_.failed += writer.failures.size();
+  return Status::success();
+}
+
+// Copies the Redis settings, scripts and functions of a keyspace. Its index definitions are saved
+// in indexes_, to be created later. Scripts that were cached only by EVAL are skipped: copying a
+// script takes a SCRIPT LOAD, which would exempt the script from eviction.
+Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace) {
+  const auto& keys = group.service<kv::State>(ServiceId::kKv);
+  for (const kv::IndexList::Index& index :
+       run_query(keys, kv::Indexes{keyspace.id}, backup_time_).indexes) {
+    boost::json::object body = {{"unique", index.unique}};
+    put_bytes(body, "index", index.name);
+    put_bytes(body, "field", index.path);
+    if (index.stage == kv::IndexStage::kBuilding || index.stage == kv::IndexStage::kReady) {
+      indexes_.emplace(keyspace.name, boost::json::serialize(body));
+    }
+  }
+  if (kv::db_of(keyspace.id) != 0) {
+    // Databases 1 to 15 share the settings, scripts and functions of database 0.
+    return Status::success();
+  }
+  const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
+  const std::string settings = prefix + static_cast<char>(redis::MetaRowKind::kSettings);
+  const std::string scripts = prefix + static_cast<char>(redis::MetaRowKind::kScripts) + 's';
+  // Only scripts from SCRIPT LOAD are copied. The first 8 bytes of a script's record give its
+  // position in the eviction order, and are zero for such a script (redis/scripts.cc).
+  const std::string zero_timestamp(sizeof(uint64_t), '\0');
+  KeyspaceEndpoint target(context_, keyspace.name);
+  for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    const std::string value(at.record());
+    if (at.key().starts_with(settings)) {
+      RETURN_IF_ERROR(
+          target.run_one({"CONFIG", "SET", std::string(at.key().substr(settings.size())), value}));
+    } else if (at.key().starts_with(scripts) && value.starts_with(zero_timestamp)) {
+      RETURN_IF_ERROR(target.run_one({"SCRIPT", "LOAD", value.substr(zero_timestamp.size())}));
+    }
+  }
+  RebuiltGroupEndpoint source(group, keyspace.id, now_);
+  const auto libraries = libraries_of(source);
+  RETURN_IF_ERROR(libraries);
+  for (const auto& [library, code] : *libraries) {
+    RETURN_IF_ERROR(target.run_one({"FUNCTION", "LOAD", "REPLACE", code}));
+  }
+  return Status::success();
+}
+
+// ---- the other services -------------------------------------------------------------------------
+
+// Copies one group's partition of a queue. The target queue stays paused until all messages are
+// copied, so that consumers cannot receive messages with the same key out of order.
+Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string& name) {
+  const queue::Settings settings = run_query(queues, queue::Info{name}, backup_time_).settings;
+  // Each partition needs a group of its own, and this cluster may have fewer groups.
+  const uint64_t partitions = std::min<uint64_t>(settings.partitions, options_.target_groups);
+  if (queue_settings_.emplace(name, settings).second) {
+    queue::Configure first = queue::make_configure_command(name, settings);
+    first.messages_max = first.bytes_max = 0;
+    first.paused = true;
+    first.partitions = partitions;
+    RETURN_IF_ERROR(call_verb(context_, first));
+    restored_.queues.insert(name);
+  }
+  queue::Export export_query{.queue = name};
+  std::string after_id;
+  for (bool has_more = true; has_more;) {
+    const queue::ExportPage page = run_query(queues, export_query, backup_time_);
+    queue::Restore restore =
+        make_restore_command(page, partitions < settings.partitions ? partitions : 0);
+    restore.queue = name;
+    // Send the messages first, and then the deduplication ids in batches. `restore.through` raises
+    // the queue's id counter to the newest id in the backup. It must not arrive before the
+    // messages, because a message keeps its old id only if that is above the counter.
+    const std::vector<queue::Restore::DedupEntry> ids = std::exchange(restore.ids, {});
+    Status status = call_verb(context_, restore).status();
+    for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
+      const auto part =
+          std::span(ids).subspan(at, std::min(ids.size() - at, limits::kBatchItemsMax));
+      status = call_verb(context_, queue::Restore{.queue = name, .ids = {part.begin(), part.end()}})
+                   .status();
+    }
+    if (!status.ok()) {
+      return status.with_message(
+          status.message() + "; the queue " + escape_for_terminal(name) +
+          " is incomplete and paused. Repeat the restore into an empty cluster");
+    }
+    if (!page.messages.empty()) {
+      export_query.after = page.messages.back().message.id;
+    }
+    export_query.after_id = page.ids.empty() ? after_id : after_id.assign(page.ids.back().id);
+    export_query.through = page.through;
+    has_more = page.more;
+  }
+  return Status::success();
+}
+
+// Converts a page of a queue to a Restore command. Messages and deduplication ids that have expired
+// are left out.
+//
+// `partitions` is zero unless the queue is restored with fewer partitions; then it is their new
+// number. A producer's retry is routed by its message key, which is not stored with the
+// deduplication id, so the id's new partition is unknown. Each id is therefore added once per
+// partition, with a message number that selects that partition.
+queue::Restore LogicalRestorer::make_restore_command(const queue::ExportPage& page,
+                                                     uint64_t partitions) const {
+  const auto duration_between = [](Stamp from, Stamp to) {
+    return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,
+                                                static_cast<int64_t>(limits::kTtlMillisMax)));
+  };
+  queue::Restore restore{.through = page.through};
+  for (const auto& [message, expires_at] : page.messages) {
+    queue::Restore::Message item{.number = message.id,
+                                 .body = message.body,
+                                 .key = message.key,
+                                 .headers = message.headers,
+                                 .priority = message.priority,
+                                 .deliveries = message.deliveries,
+                                 .age = duration_between(message.produced_at, now_)};
+    if (message.state == queue::MessageState::kDead) {
+      item.dead_for = duration_between(message.until, now_);
+    } else if (expires_at != Stamp::never()) {
+      item.ttl = duration_between(now_, expires_at);
+    }
+    if (message.state == queue::MessageState::kDelayed) {
+      item.delay = duration_between(now_, message.until);
+    }
+    if (item.dead_for.has_value() || expires_at == Stamp::never() || item.ttl > Duration()) {
+      restore.messages.push_back(std::move(item));
+    }
+  }
+  for (const queue::ExportPage::DedupEntry& id : page.ids) {
+    const Duration remaining =
+        std::min(duration_between(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
+    for (uint64_t at = 0; remaining > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
+      restore.ids.push_back(
+          {id.id, partitions == 0 ? id.number : queue::MessageId(partitions + at), remaining});
+    }
+  }
+  return restore;
+}
+
+// Copies the stream jobs that the cluster does not have yet. A copied job has no checkpoint, and
+// does not run until the user resumes it.
+Status LogicalRestorer::copy_jobs(const stream::State& jobs) {
+  for (const stream::JobPage::Summary& each : run_query(jobs, stream::List(), backup_time_).jobs) {
+    const stream::JobDetails job =
+        run_query(jobs, stream::Info{each.name, each.pool}, backup_time_);
+    const std::string hold_reason = "restored from a backup, where it was " +
+                                    enum_name(job.job_status.state) +
+                                    "; 'quorate stream resume' runs the job from the beginning";
+    const auto submitted = call_verb(context_, stream::Submit{.job = job.name,
+                                                              .script = job.script,
+                                                              .pool = job.pool,
+                                                              .interval = job.interval,
+                                                              .failures_max = job.failures_max,
+                                                              .parallel = job.parallel,
+                                                              .runner = job.runner,
+                                                              .held = hold_reason});
+    if (submitted.status().code() != Code::kAlreadyExists) {
+      RETURN_IF_ERROR(submitted);
+      if (submitted->created) {
+        ++restored_.jobs;
+      }
+    }
+  }
+  return Status::success();
+}
+
+// Copies the settings of the caches, except for caches that are already configured in the cluster.
+Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
+  for (const meta::CatalogObject& object : catalogue.objects(ServiceId::kCache)) {
+    const Result<cache::Settings> settings = cache::decode_settings(object.options);
+    RETURN_IF_ERROR(settings);
+    if (settings->is_dropping ||
+        std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) == 0) {
+      continue;
+    }
+    const Result<client::HttpResponse> existing =
+        context_.call({.target = "/v1/caches/" + percent_encode(object.name)});
+    RETURN_IF_ERROR(existing);
+    cache::Configure configure{.region = object.name,
+                               .entries_max = settings->entries_max,
+                               .bytes_max = settings->bytes_max,
+                               .eviction = settings->eviction,
+                               .ttl = settings->ttl,
+                               .backing = settings->backing,
+                               .write_back = settings->write_back};
+    if (!settings->redis.empty()) {
+      configure.redis = settings->redis;
+    }
+    if (!get_flag(response_object(existing), "configured")) {
+      RETURN_IF_ERROR(call_verb(context_, configure).status());
+    }
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+void list_queues(const RebuiltState& group, std::set<std::string>& names) {
+  const auto& queues = group.service<queue::State>(ServiceId::kQueue);
+  for (queue::QueuePage page{.more = true}; page.more;) {
+    const std::string after(page.queues.empty() ? "" : page.queues.back().name);
+    page = run_query(queues, queue::List{.after = after}, group.stamp);
+    for (const queue::QueuePage::Summary& each : page.queues) {
+      names.emplace(each.name);
+    }
+  }
+}
+
+Strings selected_databases(const LogicalRestoreOptions& options) {
+  const std::string& name = *options.keyspace;
+  const bool is_single_database = options.prefix.has_value() || name == kv::kDefaultKeyspace ||
+                                  kv::parse_database_name(name) != 0;
+  Strings names = {name};
+  for (redis::DbIndex db = 1; !is_single_database && db < redis::kDatabases; ++db) {
+    names.push_back(kv::name_of_database(db, name));
+  }
+  return names;
+}
+
+Status copy_into_cluster(CommandContext& context, const RestorePlan& plan,
+                         const LogicalRestoreOptions& options, ProgressReporter& progress,
+                         RestoreCounts& restored) {
+  const Status status = LogicalRestorer(context, plan, options, progress, restored).run();
+  if (exit_code_of(status.code()) == ExitCode::kUnavailable) {
+    // "Unavailable" would tell the user that nothing was done, but some keys may have been written.
+    return Status(Code::kUnknownOutcome, "the restore is incomplete: " + status.message());
+  }
+  return status;
+}
+
+}  // namespace quorate::cli

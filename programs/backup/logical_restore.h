@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// Copy: restores data by sending it to a cluster as a client would. That is much slower than
+// installing each group's whole state at once (see restore.h), and it cannot restore versions,
+// locks or tasks. But it can restore just a part of a backup. Also, the target cluster may be in
+// use, and may have a different number of groups than the backup.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "programs/backup/plan.h"
+#include "programs/cli/command_context.h"
+
+namespace quorate::cli {
+
+struct LogicalRestoreOptions {
+  std::optional<std::string> keyspace = {};  // copy only the keys of this keyspace
+  std::optional<std::string> prefix = {};    // copy only the keys with this prefix, and no settings
+  bool keeps_existing = false;
+  bool shifts_ttls = false;  // give keys and messages the TTL that they had left in the backup
+  bool includes_queues = true;
+  bool is_same_cluster = false;  // the backup is from the cluster that it is restored into
+  uint32_t target_groups = 1;
+  uint64_t target_partitions = 1;
+};
+
+struct RestoreCounts {
+  uint64_t keys = 0;
+  uint64_t skipped_existing = 0;  // keys that were skipped because the cluster already has them
+  uint64_t expired = 0;  // keys that were skipped because they have expired since the backup
+  std::set<std::string> queues = {};
+  uint64_t jobs = 0;
+  // The number of keys that the cluster rejected, and the error for the first of them. A rejected
+  // key does not stop the restore.
+  uint64_t failed = 0;
+  std::string first_failure = {};
+};
+
+// Returns the Redis databases that `options.keyspace` selects. Unless `options.prefix` is set, the
+// name of a keyspace selects all 16 of its databases.
+[[nodiscard]] std::vector<std::string> selected_databases(const LogicalRestoreOptions& options);
+
+// Adds the names of a group's queues to `names`.
+void list_queues(const RebuiltState& group, std::set<std::string>& names);
+
+[[nodiscard]] Status copy_into_cluster(CommandContext& context, const RestorePlan& plan,
+                                       const LogicalRestoreOptions& options,
+                                       ProgressReporter& progress, RestoreCounts& restored);
+
+}  // namespace quorate::cli

@@ -1,0 +1,470 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/backup/plan.h"
+
+#include <algorithm>
+#include <filesystem>
+
+#include "base/hash.h"
+#include "kv/client/keyspaces.h"
+#include "kv/machine/state.h"
+#include "meta/state.h"
+#include "programs/cli/requests.h"
+#include "raft/types.h"
+#include "server/all_services.h"
+
+namespace quorate::cli {
+namespace {
+
+const state::Registry& machine_registry() {
+  static const state::Registry kRegistry = [] {
+    state::Registry registry;
+    server::register_all_machines(registry, nullptr);
+    return registry;
+  }();
+  return kRegistry;
+}
+
+uint64_t revision_of(const RebuiltState& rebuilt) {
+  return rebuilt.service<kv::State>(state::ServiceId::kKv).revision().value();
+}
+
+// A restore to a given revision may have to stop inside a log entry, which can contain several
+// commands. RevisionApplyLimit stops applying them as soon as the group has reached that revision.
+class RevisionApplyLimit final : public state::ApplyBudget {
+ public:
+  RevisionApplyLimit(const RebuiltState& rebuilt, uint64_t revision)
+      : rebuilt_(rebuilt), revision_(revision) {}
+  bool may_go_on() override { return revision_of(rebuilt_) < revision_; }
+
+ private:
+  const RebuiltState& rebuilt_;
+  const uint64_t revision_;
+};
+
+// Applies the next entry exactly as a replica does (node/storage/group_state.h).
+Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt,
+                   state::ApplyBudget* budget = nullptr) {
+  rebuilt.stamp = std::max(rebuilt.stamp, entry.timestamp);
+  const state::ApplyContext context{rebuilt.stamp, ++rebuilt.applied};
+  const auto kind = static_cast<raft::EntryKind>(entry.kind);
+  uint32_t done = 0;
+  if (kind == raft::EntryKind::kNoop) {
+    rebuilt.machine->on_new_leader(context);
+  }
+  if (kind != raft::EntryKind::kCommand) {
+    return Status::success();
+  }
+  return rebuilt.machine->apply_with_budget(entry.payload, context, nullptr, budget, done);
+}
+
+Status before_backup_error(uint64_t at_ms) {
+  return Status(Code::kPreconditionFailed, "the backup begins at " + format_time(at_ms));
+}
+
+}  // namespace
+
+RebuiltState::RebuiltState(uint32_t group)
+    : machine(std::make_unique<state::GroupMachine>(machine_registry(), GroupId(group))) {}
+
+std::string RebuiltState::apply(state::ServiceId service, std::string_view command, Stamp at) {
+  state::BatchWriter batch;
+  batch.add({.service = service, .body = command, .level = machine->level()});
+  stamp = std::max(stamp, at);
+  if (const Status status = machine->apply(batch.build(), {stamp, ++applied}, this); !status.ok()) {
+    on_answer(0, status, {});
+  }
+  return std::move(answer_);
+}
+
+void RebuiltState::on_answer(size_t, const Status& status, std::string_view answer) {
+  answer_ = answer;
+  if (!status.ok()) {
+    answer_.clear();
+    state::encode_status(status, answer_);
+  }
+}
+
+// ---- choosing the blocks ------------------------------------------------------------------------
+
+Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoint& point,
+                                      const std::string& keyspace, ProgressReporter& progress) {
+  std::error_code ignored;
+  const bool is_archive = std::filesystem::is_directory(path, ignored);
+  const Result<Archive> archive =
+      is_archive ? Archive::open(path)
+                 : Result<Archive>(Archive{.directory = path, .bases = {{0, path}}});
+  RETURN_IF_ERROR(archive);
+  if (archive->bases.empty()) {
+    return Status(Code::kNotFound, "no base backup found in " + path);
+  }
+  if (point.is_newest() && !is_archive) {
+    return from_base_backup(path, BodyReadMode::kVerify, progress);
+  }
+  if (point.revisions.empty()) {
+    return make_for_time(*archive, point.at_ms, progress);
+  }
+  // Backup files do not record revisions, so finding a revision requires replaying the log. Try the
+  // base backups from the newest to the oldest. kAlreadyExists means that a base backup is already
+  // past a wanted revision.
+  Status status;
+  for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
+    Result<RestorePlan> plan = from_base_backup(base->second, BodyReadMode::kVerify, progress);
+    RETURN_IF_ERROR(plan);
+    const Status extended =
+        plan->extend(*archive, base->first, {}, BodyReadMode::kVerify, progress);
+    status = plan->stop_at_revisions(point, keyspace, progress);
+    if (status.ok()) {
+      return plan;
+    }
+    if (status.code() != Code::kAlreadyExists) {
+      if (status.code() == Code::kNotFound && is_archive && !extended.ok()) {
+        return extended;
+      }
+      return status;
+    }
+  }
+  return Status(Code::kPreconditionFailed, status.message());
+}
+
+// Starts from the newest base backup that is not later than `at_ms`. If that backup is damaged, an
+// older one is used, with more log to replay.
+Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
+                                               std::optional<uint64_t> at_ms,
+                                               ProgressReporter& progress) {
+  Status failure;
+  uint64_t begin_ms = 0;
+  for (auto base = archive.bases.rbegin(); base != archive.bases.rend(); ++base) {
+    const Result<BlockReader> file = BlockReader::open(base->second);
+    if (file.ok()) {
+      begin_ms = file->header().position.at_ms;
+    }
+    if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms) {
+      continue;
+    }
+    Result<RestorePlan> plan = from_base_backup(base->second, BodyReadMode::kVerify, progress);
+    if (!plan.ok()) {
+      if (failure.ok()) {
+        failure = plan.status();
+      }
+      continue;
+    }
+    const Status status =
+        plan->extend(archive, base->first, at_ms, BodyReadMode::kVerify, progress);
+    if (!status.ok()) {
+      if (!failure.ok()) {
+        return failure;
+      }
+      return status;
+    }
+    if (at_ms.value_or(UINT64_MAX) < plan->end_.at_ms) {
+      plan->limit_ms_ = at_ms;
+    }
+    return plan;
+  }
+  if (!failure.ok()) {
+    return failure;
+  }
+  return before_backup_error(begin_ms);
+}
+
+Result<RestorePlan> RestorePlan::from_base_backup(const std::string& path, BodyReadMode mode,
+                                                  ProgressReporter& progress) {
+  Result<BlockReader> file = BlockReader::open(path);
+  RETURN_IF_ERROR(file);
+  RestorePlan plan;
+  const FileHeader& header = plan.header_ = file->header();
+  if (header.snapshots.size() < 2 || header.snapshots.size() != header.position.indexes.size()) {
+    return Status(Code::kCorrupted, path + " is part of an archive; use the archive's directory");
+  }
+  plan.files_ = {path};
+  plan.end_ = header.position;
+  for (const FileHeader::SnapshotExtent& snapshot : header.snapshots) {
+    plan.groups_.emplace_back().last_index = snapshot.index;
+  }
+  std::error_code ignored;
+  const uint64_t bytes = std::filesystem::file_size(path, ignored);
+  progress.begin("verifying the backup", ignored ? 0 : bytes);
+  for (bool has_ended = false; !has_ended;) {
+    const uint64_t offset = file->offset();
+    const Result<std::optional<Block>> block = file->next(mode);
+    RETURN_IF_ERROR(block);
+    has_ended = block->has_value() && (*block)->kind == BlockKind::kEnd;
+    if (!block->has_value() || (!has_ended && !plan.add_block(**block, {0, offset}))) {
+      return file->corruption_error();
+    }
+    progress.add(file->offset() - offset);
+  }
+  const Result<std::optional<Block>> trailing_block = file->next(mode);
+  bool is_complete = trailing_block.ok() && !trailing_block->has_value();
+  for (uint32_t number = 0; number < plan.groups(); ++number) {
+    is_complete = is_complete &&
+                  plan.groups_[number].snapshot_bytes == header.snapshots[number].bytes &&
+                  plan.groups_[number].last_index == header.position.indexes[number];
+  }
+  if (!is_complete) {
+    return file->corruption_error();
+  }
+  return plan;
+}
+
+// Adds a block to the plan. Returns false if there is a gap between the earlier blocks and this
+// one. Overlapping log blocks are allowed, because after a crash the archiver writes its unsynced
+// entries again.
+bool RestorePlan::add_block(const Block& block, BlockLocation location) {
+  if (block.group >= groups()) {
+    return false;
+  }
+  GroupBlocks& group = groups_[block.group];
+  if (block.kind == BlockKind::kSnapshot && block.position == group.snapshot_bytes) {
+    group.snapshot.push_back(location);
+    group.snapshot_bytes += block.count;
+    return true;
+  }
+  if (block.kind != BlockKind::kLog || block.position > group.last_index + 1) {
+    return false;
+  }
+  if (block.position + block.count > group.last_index + 1) {
+    group.log.push_back(location);
+    group.last_index = block.position + block.count - 1;
+  }
+  return true;
+}
+
+// Adds the log files after the base backup `base` to the plan, up to the time `until_ms`. A damaged
+// log file is an error only if entries are missing as a result. If the archiver was killed, its
+// last file may end in a torn write, but the next file repeats the lost entries.
+Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
+                           BodyReadMode mode, ProgressReporter& progress) {
+  progress.begin("verifying the archive");
+  const uint64_t target_ms = until_ms.value_or(UINT64_MAX);
+  Status cause;
+  for (auto log = archive.logs.upper_bound(base); log != archive.logs.end(); ++log) {
+    if (end_.at_ms >= target_ms) {
+      break;
+    }
+    const uint64_t before_ms = end_.at_ms;
+    const Status status = add_log_file(log->second, until_ms, mode, progress);
+    if (cause.ok() || end_.at_ms > before_ms) {
+      cause = status;
+    }
+    if (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound) {
+      break;
+    }
+  }
+  const std::optional<ArchiveStatus>& archived = archive.archived;
+  bool has_end = archived.has_value() && archived->timeline == header_.timeline &&
+                 archived->position.indexes.size() == groups() &&
+                 archived->position.at_ms <= end_.at_ms;
+  for (uint32_t number = 0; has_end && number < groups(); ++number) {
+    has_end = archived->position.indexes[number] <= groups_[number].last_index;
+  }
+  if (end_.at_ms >= target_ms || (has_end && !until_ms.has_value())) {
+    return Status::success();
+  }
+  const std::string limit = "--at can restore up to " + format_time(end_.at_ms);
+  if (has_end || base == 0) {
+    return Status(Code::kPreconditionFailed, "the backup ends before that time; " + limit);
+  }
+  std::string reason = "its file 'archived' is missing or damaged";
+  if (!cause.ok()) {
+    reason = cause.message();
+  } else if (archived.has_value()) {
+    reason = "its last log files are missing";
+  }
+  return Status(Code::kCorrupted, "the archive has a gap: " + reason + "; " + limit +
+                                      ", or after a later base backup");
+}
+
+// Adds the blocks of a log file to the plan, until the plan reaches the time `until_ms`. Returns
+// kNotFound if there is a gap in the log entries.
+Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
+                                 BodyReadMode mode, ProgressReporter& progress) {
+  Result<BlockReader> file = BlockReader::open(path);
+  RETURN_IF_ERROR(file);
+  const Status gap(Code::kNotFound, "log entries are missing before " + path);
+  if (file->header().cluster != header_.cluster || file->header().timeline != header_.timeline) {
+    return gap;
+  }
+  files_.push_back(path);
+  while (end_.at_ms < until_ms.value_or(UINT64_MAX)) {
+    const BlockLocation location{static_cast<uint32_t>(files_.size() - 1), file->offset()};
+    const Result<std::optional<Block>> block = file->next(mode);
+    if (!block.ok() || !block->has_value()) {
+      return block.status();
+    }
+    progress.add(file->offset() - location.offset);
+    if ((*block)->kind != BlockKind::kMark) {
+      if (!add_block(**block, location)) {
+        return gap;
+      }
+      continue;
+    }
+    ClusterLogPosition position = ClusterLogPosition::from_json(parse_object((*block)->body));
+    position.indexes.resize(groups(), UINT64_MAX);
+    for (uint32_t number = 0; number < groups(); ++number) {
+      if (position.indexes[number] > groups_[number].last_index) {
+        return gap;
+      }
+      position.indexes[number] = std::max(position.indexes[number], end_.indexes[number]);
+    }
+    if (position.at_ms > end_.at_ms) {
+      end_ = position;
+    }
+  }
+  return Status::success();
+}
+
+// Each Raft group numbers its changes with its own revision counter. Makes the restore stop at the
+// per-group revisions in `point`. Groups that are not listed there are restored up to the time at
+// which all listed groups have reached their revisions.
+Status RestorePlan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
+                                      ProgressReporter& progress) {
+  uint64_t limit_ms = header_.position.at_ms;
+  for (const auto& [group_number, revision] : point.revisions) {
+    uint64_t group = group_number;
+    if (group == 0 && kv::parent_name(keyspace) == kv::kDefaultKeyspace) {
+      group = 1;
+    } else if (group == 0) {  // the keyspace's first group owns the hash slot of its name
+      const Result<RebuiltState> meta = rebuild(0, progress);
+      RETURN_IF_ERROR(meta);
+      const meta::ClusterMap& map = meta->service<meta::State>(state::ServiceId::kMeta).map();
+      group = map.group_of_slot(slot_of(kv::parent_name(keyspace))).value();
+    }
+    if (group >= groups()) {
+      return Status(Code::kPreconditionFailed, "the backup has no group " + std::to_string(group));
+    }
+    const Result<uint64_t> at_ms = find_revision(static_cast<uint32_t>(group), revision, progress);
+    RETURN_IF_ERROR(at_ms);
+    limit_ms = std::max(limit_ms, *at_ms);
+  }
+  limit_ms_ = limit_ms;
+  return Status::success();
+}
+
+// Returns the time of the log entry at which the group reaches the revision `target_revision`, or
+// zero if the group's snapshot is already at that revision.
+Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t target_revision,
+                                            ProgressReporter& progress) {
+  const std::string name =
+      "revision " + std::to_string(target_revision) + " of group " + std::to_string(group);
+  Result<RebuiltState> rebuilt = load_snapshot(group, progress);
+  RETURN_IF_ERROR(rebuilt);
+  if (revision_of(*rebuilt) > target_revision) {
+    return Status(Code::kAlreadyExists, "the backup begins after " + name);
+  }
+  TargetRevision found{target_revision};
+  uint64_t at_ms = 0;
+  const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
+    const bool is_before = revision_of(*rebuilt) < target_revision;
+    RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
+    if (is_before) {
+      at_ms = static_cast<uint64_t>(rebuilt->stamp.millis());
+    }
+    if (revision_of(*rebuilt) > target_revision) {
+      found.exceeded_at = rebuilt->applied.value();
+    } else {
+      found.exceeded_at = UINT64_MAX;
+    }
+    return found.exceeded_at == UINT64_MAX;
+  };
+  RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
+  if (revision_of(*rebuilt) < target_revision) {
+    return Status(Code::kNotFound, "the backup ends before " + name);
+  }
+  revisions_[group] = found;
+  return at_ms;
+}
+
+// ---- replaying the blocks -----------------------------------------------------------------------
+
+Result<RebuiltState> RestorePlan::rebuild(uint32_t group, ProgressReporter& progress) const {
+  Result<RebuiltState> rebuilt = load_snapshot(group, progress);
+  RETURN_IF_ERROR(rebuilt);
+  const auto revision = revisions_.find(group);
+  const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
+    if (revision != revisions_.end() &&
+        rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
+      RevisionApplyLimit apply_limit(*rebuilt, revision->second.revision);
+      if (apply_limit.may_go_on()) {
+        RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &apply_limit));
+      }
+      return false;
+    }
+    if (static_cast<uint64_t>(entry.timestamp.millis()) > limit_ms_.value_or(UINT64_MAX)) {
+      return false;
+    }
+    RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
+    return true;
+  };
+  RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
+  return rebuilt;
+}
+
+Status RestorePlan::read_blocks(const std::vector<BlockLocation>& locations,
+                                ProgressReporter& progress, const OnBlock& on_block) const {
+  std::optional<BlockReader> file;
+  for (size_t at = 0; at < locations.size(); ++at) {
+    if (at == 0 || locations[at].file != locations[at - 1].file) {
+      Result<BlockReader> opened = BlockReader::open(files_[locations[at].file]);
+      RETURN_IF_ERROR(opened);
+      file.emplace(std::move(*opened));
+    }
+    RETURN_IF_ERROR(file->seek(locations[at].offset));
+    const Result<std::optional<Block>> block = file->next(BodyReadMode::kDecompress);
+    if (!block.ok() || !block->has_value()) {
+      return file->corruption_error();
+    }
+    progress.add((*block)->body.size());
+    if (const Result<bool> should_continue = on_block(**block);
+        !should_continue.ok() || !*should_continue) {
+      return should_continue.status();
+    }
+  }
+  return Status::success();
+}
+
+Result<RebuiltState> RestorePlan::load_snapshot(uint32_t group, ProgressReporter& progress) const {
+  RebuiltState rebuilt(group);
+  rebuilt.applied = Index(header_.snapshots[group].index);
+  if (rebuilt.applied.none()) {
+    return rebuilt;
+  }
+  progress.begin("loading group " + std::to_string(group), groups_[group].snapshot_bytes);
+  rebuilt.machine->restore_begin();
+  const auto on_block = [&](const Block& block) -> Result<bool> {
+    Reader reader(block.body);
+    if (block.position == 0) {
+      rebuilt.stamp = reader.stamp();  // the body of a snapshot begins with its timestamp
+    }
+    RETURN_IF_ERROR(rebuilt.machine->restore_piece(reader.rest()));
+    return true;
+  };
+  RETURN_IF_ERROR(read_blocks(groups_[group].snapshot, progress, on_block));
+  RETURN_IF_ERROR(rebuilt.machine->restore_end());
+  return rebuilt;
+}
+
+// Passes each entry after `rebuilt.applied` to `on_entry`, which must apply it or end the replay.
+Status RestorePlan::replay(uint32_t group, const RebuiltState& rebuilt, ProgressReporter& progress,
+                           const OnEntry& on_entry) const {
+  progress.begin("replaying the log of group " + std::to_string(group));
+  return read_blocks(groups_[group].log, progress, [&](const Block& block) -> Result<bool> {
+    const Result<std::vector<LogEntry>> entries = decode_entries(block.body);
+    RETURN_IF_ERROR(entries);
+    if (entries->size() != block.count || block.position > rebuilt.applied.value() + 1) {
+      return Status(Code::kCorrupted, "the files have changed during the restore");
+    }
+    for (uint64_t at = rebuilt.applied.value() + 1 - block.position; at < block.count; ++at) {
+      if (rebuilt.applied.value() >= end_.indexes[group]) {
+        return false;
+      }
+      if (Result<bool> should_continue = on_entry((*entries)[at]);
+          !should_continue.ok() || !*should_continue) {
+        return should_continue;
+      }
+    }
+    return true;
+  });
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/backup/progress.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <utility>
+
+namespace quorate::cli {
+namespace {
+
+constexpr std::chrono::milliseconds kTerminalInterval{500};
+constexpr std::chrono::milliseconds kLogInterval{5'000};
+constexpr std::string_view kEraseLine = "\r\033[K";
+
+}  // namespace
+
+ProgressReporter::ProgressReporter(ConsoleIo* io)
+    : io_(io),
+      is_terminal_(::isatty(STDERR_FILENO) != 0),
+      next_at_(std::chrono::steady_clock::now() +
+               (is_terminal_ ? kTerminalInterval : kLogInterval)) {}
+
+void ProgressReporter::begin(std::string step, uint64_t total) {
+  step_ = std::move(step);
+  done_ = 0;
+  total_ = total;
+}
+
+void ProgressReporter::add(uint64_t bytes) {
+  done_ += bytes;
+  if (on_progress) {
+    on_progress();
+  }
+  const auto now = std::chrono::steady_clock::now();
+  if (io_ == nullptr || now < next_at_) {
+    return;
+  }
+  next_at_ = now + (is_terminal_ ? kTerminalInterval : kLogInterval);
+  std::string line = step_;
+  if (total_ > 0) {
+    line += ": " + std::to_string(std::min(done_, total_) * 100 / total_) + " % of " +
+            format_size(total_);
+  } else if (done_ > 0) {
+    line += ": " + format_size(done_);
+  }
+  io_->error(is_terminal_ ? std::string(kEraseLine) + line : line + "\n");
+  is_shown_ = is_terminal_;
+}
+
+void ProgressReporter::clear() {
+  if (std::exchange(is_shown_, false)) {
+    io_->error(kEraseLine);
+  }
+}
+
+std::string format_size(uint64_t bytes) {
+  const auto format_in_unit = [bytes](uint64_t unit) {
+    return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit);
+  };
+  if (bytes < 1'000'000) {
+    return format_in_unit(1'000) + " kB";
+  }
+  if (bytes < 1'000'000'000) {
+    return format_in_unit(1'000'000) + " MB";
+  }
+  return format_in_unit(1'000'000'000) + " GB";
+}
+
+}  // namespace quorate::cli

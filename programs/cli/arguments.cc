@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/cli/arguments.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "base/text.h"
+#include "programs/cli/table.h"
+
+namespace quorate::cli {
+namespace {
+
+const FlagSpec* find_flag(std::string_view name, std::span<const FlagSpec> flags) {
+  for (const FlagSpec& flag : flags) {
+    if (flag.name == name) {
+      return &flag;
+    }
+  }
+  return nullptr;
+}
+
+Status unknown_flag_error(std::string_view name, std::span<const FlagSpec> command_flags,
+                          std::span<const FlagSpec> common) {
+  std::vector<std::string_view> known;
+  for (const std::span<const FlagSpec> flags : {command_flags, common}) {
+    for (const FlagSpec& flag : flags) {
+      known.push_back(flag.name);
+    }
+  }
+  const std::string_view suggestion = closest_match(name, known);
+  return Status(Code::kInvalidArgument,
+                "no such flag: " + std::string(name) +
+                    (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"));
+}
+
+// The values of a repeated list flag are concatenated. For any other flag the last value wins, so
+// that users can override the flags of an alias or a script.
+Status set_flag(const FlagSpec& flag, std::string_view value, Arguments& arguments) {
+  // An empty value probably comes from an unset shell variable. It is rejected, because an empty
+  // prefix, for example, would select all keys.
+  if (value.empty()) {
+    return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");
+  }
+  std::string& stored = arguments.flags[std::string(flag.name)];
+  const bool appends = flag.value.ends_with(",...") && !stored.empty();
+  stored = (appends ? stored + "," : "") + std::string(value);
+  return Status::success();
+}
+
+}  // namespace
+
+std::optional<std::string> Arguments::value(std::string_view flag) const {
+  const auto at = flags.find(flag);
+  if (at == flags.end()) {
+    return std::nullopt;
+  }
+  return at->second;
+}
+
+Result<Arguments> parse_arguments(const std::vector<std::string>& words,
+                                  std::span<const FlagSpec> command_flags,
+                                  std::span<const FlagSpec> common) {
+  Arguments arguments;
+  for (size_t i = 0; i < words.size(); ++i) {
+    const std::string& word = words[i];
+    if (word == "--") {
+      arguments.words_before_dashes = arguments.words.size();
+      arguments.words.insert(arguments.words.end(), words.begin() + static_cast<long>(i) + 1,
+                             words.end());
+      return arguments;
+    }
+    // Words with a single dash are arguments, such as "-" for standard input or the number "-5".
+    // The only short flags are -h and -f.
+    if (!word.starts_with("--") && word != "-h" && word != "-f") {
+      arguments.words.push_back(word);
+      continue;
+    }
+    const size_t equals = word.find('=');
+    std::string name;
+    if (word == "-h") {
+      name = "--help";
+    } else if (word == "-f") {
+      name = "--file";
+    } else {
+      name = word.substr(0, equals);
+    }
+    const FlagSpec* flag = find_flag(name, command_flags);
+    if (flag == nullptr) {
+      flag = find_flag(name, common);
+    }
+    if (flag == nullptr) {
+      return unknown_flag_error(name, command_flags, common);
+    }
+    if (flag->value.empty() != (equals == std::string::npos) && flag->value.empty()) {
+      return Status(Code::kInvalidArgument, name + " takes no value");
+    }
+    if (flag->value.empty()) {
+      arguments.flags[name] = "";
+    } else if (equals != std::string::npos) {
+      RETURN_IF_ERROR(set_flag(*flag, word.substr(equals + 1), arguments));
+    } else if (i + 1 < words.size()) {
+      RETURN_IF_ERROR(set_flag(*flag, words[++i], arguments));
+    } else {
+      return Status(Code::kInvalidArgument, name + " needs a value");
+    }
+  }
+  return arguments;
+}
+
+std::string describe_flags(std::span<const FlagSpec> flags) {
+  std::string text;
+  for (const FlagSpec& flag : flags) {
+    std::string left = "  " + std::string(flag.name);
+    left.append(flag.value.empty() ? "" : " ").append(flag.value);
+    text += format_help_entry(std::move(left), flag.help, 26);
+  }
+  return text;
+}
+
+Result<Duration> parse_duration_flag(std::string_view text, std::string_view flag,
+                                     const DurationLimits& limits) {
+  // The first unit that matches the end of the text is used, so "ms" must come before "s".
+  constexpr std::pair<std::string_view, int64_t> kUnits[] = {
+      {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}};
+  const auto* const unit =
+      std::find_if(std::begin(kUnits), std::end(kUnits),
+                   [text](const auto& each) { return text.ends_with(each.first); });
+  int64_t count = 0;
+  const bool is_whole = parse_whole_number(text.substr(0, text.size() - unit->first.size()), count);
+  if (is_whole && count > limits.max.millis() / unit->second) {
+    return Status(Code::kInvalidArgument, std::string(flag) + " must be at most " +
+                                              std::to_string(limits.max.millis() / 86'400'000) +
+                                              "d");
+  }
+  if (!is_whole || count < 0 || Duration::millis(count * unit->second) < limits.min) {
+    return Status(Code::kInvalidArgument,
+                  std::string(flag) + " must be a duration such as 1500ms, 30s or 10m");
+  }
+  return Duration::millis(count * unit->second);
+}
+
+}  // namespace quorate::cli

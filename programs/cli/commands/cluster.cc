@@ -1,0 +1,516 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate cluster: shows and changes the nodes, groups and leaders of a cluster.
+#include <algorithm>
+#include <boost/json/array.hpp>
+#include <boost/json/object.hpp>
+#include <boost/json/serialize.hpp>
+#include <charconv>
+#include <ctime>
+#include <sstream>
+
+#include "base/text.h"
+#include "programs/cli/commands.h"
+#include "programs/cli/requests.h"
+#include "programs/cli/table.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace json = boost::json;
+using client::HttpResponse;
+
+// ---- reading the status ------------------------------------------------------------------------
+
+std::string get_text(const json::object& object, std::string_view name) {
+  const json::value* value = object.if_contains({name.data(), name.size()});
+  if (value == nullptr || value->is_null()) {
+    return "-";
+  }
+  if (value->is_string()) {
+    if (value->get_string().empty()) {
+      return "-";
+    }
+    return std::string(value->get_string());
+  }
+  if (!value->is_bool()) {
+    return json::serialize(*value);
+  }
+  if (value->get_bool()) {
+    return "yes";
+  }
+  return "no";
+}
+
+std::vector<json::object> get_objects(const json::object& object, std::string_view name) {
+  std::vector<json::object> list;
+  for (const json::value& each : get_list(object, name)) {
+    if (each.is_object()) {
+      list.push_back(each.get_object());
+    }
+  }
+  return list;
+}
+
+std::string plain_text(const json::value& value) {
+  if (value.is_string()) {
+    return std::string(value.get_string());
+  }
+  return json::serialize(value);
+}
+
+std::string format_numbers(const json::object& object, std::string_view name) {
+  std::string text;
+  for (const json::value& each : get_list(object, name)) {
+    if (!text.empty()) {
+      text += ",";
+    }
+    text += json::serialize(each);
+  }
+  return text.empty() ? "-" : text;
+}
+
+// Formats a count with its noun, such as "1 node" or "3 nodes".
+std::string pluralize(uint64_t count, const std::string& noun) {
+  return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
+}
+
+// Returns true if the cluster is new and still waits for some of its founding nodes. Advice about
+// lost majorities or upgrades would then be misleading.
+bool awaits_initial_nodes(const json::object& status) {
+  return get_text(status, "ready_why").starts_with("the cluster has not been created yet");
+}
+
+std::string summary(const json::object& status) {
+  const std::vector<json::object> groups = get_objects(status, "groups");
+  const uint64_t replication_factor = get_number(status, "replication");
+  uint64_t fewest = replication_factor;  // the fewest voters of any group but the meta group
+  size_t led = 0;
+  uint64_t lag = 0;
+  size_t members = 0;
+  bool all_are_up = true;
+  for (const json::object& node : get_objects(status, "nodes")) {
+    if (get_text(node, "state") != "removed") {
+      ++members;
+      all_are_up = all_are_up && get_text(node, "alive") == "yes";
+    }
+  }
+  for (const json::object& group : groups) {
+    if (get_number(group, "leader") != 0) {
+      ++led;
+    }
+    if (get_number(group, "id") != 0) {
+      fewest = std::min<uint64_t>(fewest, get_list(group, "voters").size());
+    }
+    for (const json::object& peer : get_objects(group, "peers")) {
+      lag = std::max(lag, get_number(peer, "lag_entries"));
+    }
+  }
+  const std::string ready = get_text(status, "ready");
+  std::string text = "cluster " + get_text(status, "cluster") + ": " + pluralize(members, "node") +
+                     ", " + std::to_string(led) + " of " + std::to_string(groups.size()) +
+                     " groups have a leader";
+  text += ", " + (fewest < replication_factor ? std::to_string(fewest) + " of " : std::string()) +
+          pluralize(replication_factor, "replica") + " each\n";
+  text += "node " + get_text(status, "node") + " (" + get_text(status, "version") + ", up " +
+          format_duration(get_number(status, "uptime_seconds") * 1'000) + ") is " +
+          (ready == "yes" ? "ready" : "NOT READY: " + get_text(status, "ready_why")) +
+          "; replicas of the groups that it leads are at most " + std::to_string(lag) +
+          " entries behind\n";
+  // A halted group has no leader although its nodes are up. Its own message names the remedy.
+  const auto reports_halt = [](const json::object& node) {
+    return get_text(node, "ready_why").find(" is halted ") != std::string::npos;
+  };
+  const bool is_halted =
+      reports_halt(status) || std::ranges::any_of(get_objects(status, "nodes"), reports_halt);
+  const bool may_lack_nodes = !awaits_initial_nodes(status) && !(is_halted && all_are_up);
+  if (led < groups.size() && ready != "yes" && may_lack_nodes) {
+    text +=
+        "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
+        "Start the missing nodes, and do not delete any data directory. If a majority is lost,\n"
+        "see 'A majority is lost for good' in "
+        "docs/operations/failures.md.\n";
+  }
+  if (const uint64_t damage_count = get_number(status, "start_damages"); damage_count > 0) {
+    text += "at startup, this node found " + std::to_string(damage_count) +
+            " corrupted sections in its log and snapshots: check its disk\n";
+  }
+  return text;
+}
+
+std::string round_trip_of(const json::object& node) {
+  const uint64_t tenths = (get_number(node, "round_trip_us") + 50) / 100;
+  if (!node.contains("round_trip_us") || get_text(node, "alive") == "no") {
+    return "-";
+  }
+  return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " ms";
+}
+
+std::string upgrade_note(const json::object& status) {
+  if (awaits_initial_nodes(status)) {
+    return "A new cluster starts when all of its nodes are running.\n";
+  }
+  const std::string state = get_text(status, "upgrade");
+  if (state == "unknown") {
+    return "This node does not know the members of the cluster. The table lists its "
+           "configuration,\n"
+           "which may include removed nodes and omit added ones. Ask a node that has its data.\n";
+  }
+  const std::string text = "format level " + get_text(status, "format_level") + " is active";
+  if (state == "in_progress") {
+    return text + "; an upgrade is in progress, and any node can still be downgraded\n";
+  }
+  if (state == "ready") {
+    return text + "; all nodes are upgraded: run 'quorate cluster upgrade finalize'\n";
+  }
+  return text + "\n";
+}
+
+std::string layout_notes(const json::object& status) {
+  std::string text;
+  for (const json::value& zone : get_list(status, "leader_zones")) {
+    text += (text.empty() ? "leaders prefer " : ", then ") + plain_text(zone);
+  }
+  if (!text.empty()) {
+    text += "\n";
+  }
+  for (const json::value& warning : get_list(status, "warnings")) {
+    text += "WARNING: " + plain_text(warning) + "\n";
+  }
+  return text;
+}
+
+std::string nodes_table(const json::object& status) {
+  std::vector<std::vector<std::string>> rows = {{"NODE", "STATE", "ALIVE", "READY", "MAY STOP",
+                                                 "LEADS", "HOLDS", "HTTP", "RAFT", "ZONE", "HOST",
+                                                 "ROUND TRIP", "VERSION", "LEVEL"}};
+  std::string reasons;
+  for (const json::object& node : get_objects(status, "nodes")) {
+    if (get_text(node, "state") == "removed") {
+      continue;  // a removed node stays in the list only so that the cluster can reject it
+    }
+    if (get_text(node, "ready") == "no" && get_number(node, "id") != get_number(status, "node")) {
+      reasons +=
+          "node " + get_text(node, "id") + " is not ready: " + get_text(node, "ready_why") + "\n";
+    }
+    if (get_text(node, "evicted") == "yes") {
+      reasons += "node " + get_text(node, "id") +
+                 " was down too long, so its replicas move to other nodes; remove it if it will "
+                 "not return\n";
+    }
+    const bool meta = get_number(node, "id") == get_number(status, "leader");
+    rows.push_back({get_text(node, "id") + (meta ? "*" : ""), get_text(node, "state"),
+                    get_text(node, "alive"), get_text(node, "ready"), get_text(node, "may_stop"),
+                    get_text(node, "leaders"), get_text(node, "replicas"), get_text(node, "http"),
+                    get_text(node, "raft"), get_text(node, "zone"), get_text(node, "host"),
+                    round_trip_of(node), get_text(node, "version"),
+                    get_text(node, "format_level")});
+  }
+  return table(rows) + "(* leads the meta group, which manages the cluster)\n" + reasons;
+}
+
+std::string groups_table(const json::object& status) {
+  std::vector<std::vector<std::string>> rows = {{"GROUP", "SLOTS", "LEADER", "TERM", "VOTERS",
+                                                 "LEARNERS", "HERE", "COMMIT", "APPLIED", "MEMORY",
+                                                 "LEADER UPTIME"}};
+  for (const json::object& group : get_objects(status, "groups")) {
+    const bool meta = get_number(group, "id") == 0;
+    rows.push_back({get_text(group, "id"),
+                    meta ? "meta"
+                         : get_text(group, "slot_begin") + "-" +
+                               std::to_string(get_number(group, "slot_end") - 1),
+                    get_text(group, "leader"), get_text(group, "term"),
+                    format_numbers(group, "voters"), format_numbers(group, "learners"),
+                    get_text(group, "role"), get_text(group, "commit"), get_text(group, "applied"),
+                    std::to_string(get_number(group, "memory_bytes") / 1024) + " KiB",
+                    group.contains("leader_uptime_seconds")
+                        ? format_duration(get_number(group, "leader_uptime_seconds") * 1'000)
+                        : "-"});
+  }
+  return table(rows);
+}
+
+bool all_groups_have_leaders(const json::object& status) {
+  const std::vector<json::object> groups = get_objects(status, "groups");
+  return std::all_of(groups.begin(), groups.end(),
+                     [](const json::object& group) { return get_number(group, "leader") != 0; });
+}
+
+// ---- commands ----------------------------------------------------------------------------------
+
+ExitCode show_cluster_status(CommandContext& context) {
+  const Result<HttpResponse> response = context.call({.target = "/cluster/status"});
+  if (!response.ok()) {
+    return context.fail(response.status());
+  }
+  const json::object status = response_object(response);
+  if (status.empty()) {
+    return context.fail(Status(Code::kInternal, "the response is not a cluster status"));
+  }
+  if (context.json()) {
+    context.print(response->body);
+  } else {
+    context.print(summary(status) + upgrade_note(status) + layout_notes(status) + "\n" +
+                  nodes_table(status));
+    context.print(context.arguments().has("--groups") ? "\n" + groups_table(status) : "");
+  }
+  return all_groups_have_leaders(status) ? ExitCode::kDone : ExitCode::kUnavailable;
+}
+
+// Formats a timestamp in local time, so that users can compare it with their clock or with the web
+// console.
+std::string format_local_time(uint64_t millis) {
+  const auto seconds = static_cast<time_t>(millis / 1'000);
+  tm parts{};
+  ::localtime_r(&seconds, &parts);
+  char text[32];
+  return {text, std::strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", &parts)};
+}
+
+// Prints the newest event last, as in a log.
+ExitCode events(CommandContext& context) {
+  const std::string limit = context.arguments().value("--limit").value_or("20");
+  const Result<HttpResponse> response =
+      context.call({.target = "/cluster/events?limit=" + percent_encode(limit)});
+  return print_response(context, response, [](const json::object& response_json) {
+    std::vector<json::object> list = get_objects(response_json, "events");
+    std::reverse(list.begin(), list.end());
+    std::string text;
+    for (const json::object& event : list) {
+      text += format_local_time(get_number(event, "at_ms")) + "  " + get_text(event, "title");
+      const std::string detail = get_text(event, "detail");
+      text += (detail == "-" ? "" : " (" + detail + ")") + "\n";
+    }
+    return text;
+  });
+}
+
+ExitCode send_change(CommandContext& context, client::HttpRequest request,
+                     const std::string& done) {
+  const Result<HttpResponse> response = context.write(std::move(request));
+  if (response.status().code() == Code::kUnknownOutcome) {
+    return context.fail(
+        Status(Code::kUnknownOutcome, response.status().message() +
+                                          "; the change may still take effect once a majority of "
+                                          "the nodes is up. Check with 'quorate cluster status'"));
+  }
+  return print_response(context, response, [&done](const json::object& changed) {
+    const uint64_t replicas = get_number(changed, "replicas_to_move");
+    const uint64_t leaders = get_number(changed, "leaders_to_move");
+    std::string text = done;
+    if (get_number(changed, "node") != 0) {
+      text += " (node " + get_text(changed, "node") + ")";
+    }
+    if (replicas + leaders > 0) {
+      text += "; " + pluralize(replicas, "replica") + " and " + pluralize(leaders, "leader") +
+              " will move: see 'quorate cluster status --groups'";
+    }
+    return text + "\n";
+  });
+}
+
+// Parses the number of a node or group. Returns kInvalidArgument if the word is not a number.
+Result<uint64_t> parse_id(const std::string& word) {
+  uint64_t number = 0;
+  const auto [end, error] = std::from_chars(word.data(), word.data() + word.size(), number);
+  if (error != std::errc() || end != word.data() + word.size()) {
+    return Status(Code::kInvalidArgument, "'" + word + "' is not a number");
+  }
+  return number;
+}
+
+ExitCode add(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  json::object body = {{"raft", arguments.words[0]}};
+  if (const auto http = arguments.value("--http")) {
+    body["http"] = *http;
+  }
+  if (const auto weight = arguments.value("--weight")) {
+    const Result<uint64_t> number = parse_id(*weight);
+    if (!number.ok()) {
+      return context.usage_error(number.status().message());
+    }
+    body["weight"] = *number;
+  }
+  return send_change(context,
+                     {.method = "POST", .target = "/cluster/nodes", .body = json::serialize(body)},
+                     "announced");
+}
+
+ExitCode remove(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  const Result<uint64_t> node = parse_id(arguments.words[0]);
+  if (!node.ok()) {
+    return context.usage_error(node.status().message());
+  }
+  return send_change(context,
+                     {.method = "DELETE",
+                      .target = "/cluster/nodes/" + std::to_string(*node) +
+                                (arguments.has("--force") ? "?force=true" : "")},
+                     arguments.has("--force") ? "removed" : "draining");
+}
+
+ExitCode replace(CommandContext& context) {
+  const Result<uint64_t> source = parse_id(context.arguments().words[0]);
+  const Result<uint64_t> target = parse_id(context.arguments().words[1]);
+  if (!source.ok() || !target.ok()) {
+    return context.usage_error((source.ok() ? target : source).status().message());
+  }
+  const json::object body = {{"with", *target}};
+  return send_change(context,
+                     {.method = "POST",
+                      .target = "/cluster/nodes/" + std::to_string(*source) + "/replace",
+                      .body = json::serialize(body)},
+                     "replacing");
+}
+
+ExitCode transfer(CommandContext& context) {
+  const Result<uint64_t> group = parse_id(context.arguments().words[0]);
+  const Result<uint64_t> target = parse_id(context.arguments().words[1]);
+  if (!group.ok() || !target.ok()) {
+    return context.usage_error((group.ok() ? target : group).status().message());
+  }
+  const json::object body = {{"group", *group}, {"to", *target}};
+  return send_change(
+      context, {.method = "POST", .target = "/cluster/transfer", .body = json::serialize(body)},
+      "leadership handed over");
+}
+
+ExitCode rebalance(CommandContext& context) {
+  return send_change(context, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
+}
+
+ExitCode upgrade(CommandContext& context) {
+  if (context.arguments().words[0] != "finalize") {
+    return context.usage_error("unknown action; use 'quorate cluster upgrade finalize'");
+  }
+  const Result<HttpResponse> response =
+      context.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});
+  return print_response(context, response, [](const json::object& response_json) {
+    return "finalized: format level " + get_text(response_json, "format_level") + " is active\n";
+  });
+}
+
+ExitCode replication(CommandContext& context) {
+  const Result<uint64_t> replicas = parse_id(context.arguments().words[0]);
+  if (!replicas.ok()) {
+    return context.usage_error(replicas.status().message());
+  }
+  const json::object body = {{"replicas", *replicas}};
+  return send_change(
+      context, {.method = "POST", .target = "/cluster/replication", .body = json::serialize(body)},
+      pluralize(*replicas, "replica") + " of each group, if there are enough nodes");
+}
+
+ExitCode leaders(CommandContext& context) {
+  const std::string& list = context.arguments().words[0];
+  json::array zones;
+  std::istringstream names(list == "any" ? "" : list);
+  for (std::string zone; std::getline(names, zone, ',');) {
+    zones.emplace_back(zone);
+  }
+  const json::object body = {{"zones", zones}};
+  return send_change(
+      context, {.method = "POST", .target = "/cluster/leaders", .body = json::serialize(body)},
+      zones.empty() ? "leaders prefer no zone" : "leaders prefer " + list);
+}
+
+// ---- the table ---------------------------------------------------------------------------------
+
+constexpr FlagSpec kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
+constexpr FlagSpec kEventsFlags[] = {{"--limit", "N", "show the last N events (default: 20)"}};
+constexpr FlagSpec kAddFlags[] = {
+    {"--http", "HOST:PORT", "HTTP address of the new node"},
+    {"--weight", "N", "the node's relative share of the replicas; 0 means none (default: 100)"}};
+constexpr FlagSpec kRemoveFlags[] = {
+    {"--force", "", "remove the node at once; for a machine that will not come back"}};
+
+const Command kClusterCommands[] = {
+    {"status", "", "Show nodes, leaders and replicas.",
+     "Exit code 3 if a group has no leader. Examples:\n"
+     "  quorate cluster status --node 10.0.0.1:8001,10.0.0.2:8002\n"
+     "  quorate cluster status --groups",
+     kStatusFlags, 0, 0, show_cluster_status},
+    {"events", "", "Show recent events: elections, failed nodes, deadlocks, dead messages.",
+     "A node remembers the last 1,000 events since it started. Example:\n"
+     "  quorate cluster events --limit 100",
+     kEventsFlags, 0, 0, events},
+    {"upgrade",
+     "finalize",
+     "Turn on the features of the release that all nodes run.",
+     "After this command, nodes can no longer go back to the previous release. Fails if a\n"
+     "node runs an older release or does not respond. Example:\n"
+     "  quorate cluster upgrade finalize",
+     {},
+     1,
+     1,
+     upgrade},
+    {"add", "HOST:PORT", "Reserve a number for a new node, before it starts.",
+     "HOST:PORT is its Raft address. You need this command only for 'replace': a node that you\n"
+     "start with cluster.join adds itself. Example:\n"
+     "  quorate cluster add 10.0.0.4:9001 --http 10.0.0.4:8001",
+     kAddFlags, 1, 1, add},
+    {"remove", "NODE", "Move a node's replicas away, then remove it.",
+     "Fails if fewer nodes than the replication factor would remain. Examples:\n"
+     "  quorate cluster remove 2\n"
+     "  quorate cluster remove 2 --force      # the machine will not come back",
+     kRemoveFlags, 1, 1, remove},
+    {"replace",
+     "OLD NEW",
+     "Move all replicas of node OLD to node NEW, and remove OLD.",
+     "Do it in this order:\n"
+     "  quorate cluster add 10.0.0.4:9001 --http 10.0.0.4:8001   # prints NEW, here 4\n"
+     "  quorate cluster replace 2 4\n"
+     "  then start the new node with 'node = 4' and cluster.join\n"
+     "If you start the new node earlier, it gets replicas of its own, and 'replace' fails.",
+     {},
+     2,
+     2,
+     replace},
+    {"transfer",
+     "GROUP NODE",
+     "Make another node the leader of a group.",
+     "'quorate cluster status --groups' shows the leaders. Example:\n"
+     "  quorate cluster transfer 1 2",
+     {},
+     2,
+     2,
+     transfer},
+    {"rebalance",
+     "",
+     "Spread replicas and leaders evenly over the nodes.",
+     "",
+     {},
+     0,
+     0,
+     rebalance},
+    {"replication",
+     "N",
+     "Keep N replicas of each group, if there are enough nodes.",
+     "3 replicas tolerate one failed node, and 5 tolerate two. Example:\n"
+     "  quorate cluster replication 5",
+     {},
+     1,
+     1,
+     replication},
+    {"leaders",
+     "ZONE,...",
+     "Keep the leaders in a zone, near their clients.",
+     "A group's leader is placed in the first listed zone with a live voter. Examples:\n"
+     "  quorate cluster leaders us-east,us-west\n"
+     "  quorate cluster leaders any           # spread them over all zones again",
+     {},
+     1,
+     1,
+     leaders},
+};
+
+}  // namespace
+
+std::span<const Command> cluster_commands() { return kClusterCommands; }
+
+ExitCode cluster_main(const std::vector<std::string>& words, ConsoleIo& io) {
+  return run_command("cluster", "Manage the nodes, groups and leaders of a cluster.",
+                     kClusterCommands, words, io);
+}
+
+}  // namespace quorate::cli

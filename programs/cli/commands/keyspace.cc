@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate keyspace: manages keyspaces, which are named sets of keys with their own quotas.
+#include <boost/json/array.hpp>
+#include <boost/json/serialize.hpp>
+
+#include "base/text.h"
+#include "programs/cli/commands.h"
+#include "programs/cli/commands/kv.h"
+#include "programs/cli/requests.h"
+#include "programs/cli/table.h"
+
+namespace quorate::cli {
+
+namespace json = boost::json;
+
+Status for_each_keyspace(CommandContext& context,
+                         const std::function<void(const json::object&)>& visit) {
+  std::string after;
+  do {
+    const Result<client::HttpResponse> response =
+        context.call({.target = "/v1/keyspaces?after=" + percent_encode(after)});
+    RETURN_IF_ERROR(response);
+    const json::object page = response_object(response);
+    for (const json::value& each : get_list(page, "keyspaces")) {
+      visit(each.as_object());
+    }
+    after = get_bytes(page, "after");
+  } while (!after.empty());
+  return Status::success();
+}
+
+namespace {
+
+namespace json = boost::json;
+
+std::string keyspace_url(const std::string& name) {
+  return "/v1/keyspaces/" + percent_encode(name);
+}
+
+std::string quota_text(const json::object& keyspace, std::string_view name) {
+  const uint64_t quota = get_number(keyspace, name);
+  if (quota == 0) {
+    return "no quota";
+  }
+  return "at most " + std::to_string(quota);
+}
+
+std::string describe_keyspace(const json::object& keyspace) {
+  const uint64_t partitions = get_number(keyspace, "partitions");
+  std::string text =
+      get_bytes(keyspace, "name") + ": " + get_bytes(keyspace, "state") + ", " +
+      (partitions == 0 ? "partitions: set by cluster.partitions"
+                       : std::to_string(partitions) + " partition" + (partitions == 1 ? "" : "s"));
+  text += "; keys: " + quota_text(keyspace, "keys_max");
+  text += "; bytes: " + quota_text(keyspace, "bytes_max");
+  const uint64_t compress_above = get_number(keyspace, "compress_above");
+  if (compress_above == 0) {
+    text += "; values: not compressed";
+  } else {
+    text += "; values: compressed from " + std::to_string(compress_above) + " bytes on";
+  }
+  if (keyspace.contains("keys")) {
+    const uint64_t bytes = get_number(keyspace, "bytes");
+    const uint64_t saved_bytes = get_number(keyspace, "saved_bytes");
+    text += "; holds " + std::to_string(get_number(keyspace, "keys")) + " keys, " +
+            std::to_string(bytes) + " bytes";
+    if (saved_bytes != 0) {
+      text += " kept in " + std::to_string(bytes - saved_bytes);
+    }
+  }
+  return text + "\n";
+}
+
+// Copies the quota and compression flags into the request body. The value "none" becomes null,
+// which removes a quota or turns compression off.
+Status put_settings_update(const Arguments& arguments, json::object& body) {
+  for (const auto& [flag, name] :
+       {std::pair("--keys-max", "keys_max"), std::pair("--bytes-max", "bytes_max"),
+        std::pair("--compress-above", "compress_above")}) {
+    const auto text = arguments.value(flag);
+    if (!text.has_value()) {
+      continue;
+    }
+    if (*text == "none") {
+      body[name] = nullptr;
+      continue;
+    }
+    const Result<uint64_t> number = parse_whole(*text, flag);
+    RETURN_IF_ERROR(number);
+    body[name] = *number;
+  }
+  return Status::success();
+}
+
+ExitCode create(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  json::object body = {{"name", arguments.words[0]}};
+  if (const Status status = put_settings_update(arguments, body); !status.ok()) {
+    return context.usage_error(status.message());
+  }
+  if (const auto text = arguments.value("--partitions")) {
+    const Result<uint64_t> partitions = parse_whole(*text, "--partitions");
+    if (!partitions.ok()) {
+      return context.usage_error(partitions.status().message());
+    }
+    body["partitions"] = *partitions;
+  }
+  return print_response(context, post(context, "/v1/keyspaces", body), describe_keyspace);
+}
+
+ExitCode update_keyspace(CommandContext& context) {
+  json::object body;
+  const Status status = put_settings_update(context.arguments(), body);
+  if (!status.ok() || body.empty()) {
+    return context.usage_error(status.ok() ? "give --keys-max, --bytes-max or --compress-above"
+                                           : status.message());
+  }
+  return print_response(context,
+                        context.write({.method = "PUT",
+                                       .target = keyspace_url(context.arguments().words[0]),
+                                       .body = json::serialize(body)}),
+                        describe_keyspace);
+}
+
+ExitCode status(CommandContext& context) {
+  return print_response(context,
+                        context.call({.target = keyspace_url(context.arguments().words[0])}),
+                        describe_keyspace);
+}
+
+ExitCode drop(CommandContext& context) {
+  return print_response(
+      context,
+      context.write({.method = "DELETE", .target = keyspace_url(context.arguments().words[0])}),
+      [](const json::object&) { return std::string("dropped\n"); });
+}
+
+ExitCode list_keyspaces(CommandContext& context) {
+  std::vector<std::vector<std::string>> rows = {
+      {"NAME", "STATE", "PARTITIONS", "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
+  const Status status = for_each_keyspace(context, [&](const json::object& keyspace) {
+    if (context.json()) {
+      context.print(json::serialize(keyspace) + "\n");
+      return;
+    }
+    std::vector<std::string>& row = rows.emplace_back();
+    row = {get_bytes(keyspace, "name"), get_bytes(keyspace, "state")};
+    for (const char* const name : {"partitions", "keys_max", "bytes_max", "compress_above"}) {
+      const uint64_t number = get_number(keyspace, name);
+      row.push_back(number == 0 ? "-" : std::to_string(number));
+    }
+  });
+  if (!status.ok()) {
+    return context.fail(status);
+  }
+  context.print(context.json() ? "" : table(rows, 2));
+  return ExitCode::kDone;
+}
+
+constexpr FlagSpec kKeysMax = {"--keys-max", "N", "maximum number of keys, or 'none'"};
+constexpr FlagSpec kBytesMax = {"--bytes-max", "N",
+                                "maximum total size of keys and values, or 'none'"};
+constexpr FlagSpec kCompressAbove = {
+    "--compress-above", "BYTES",
+    "compress values of at least this size, or 'none' (default: none)"};
+constexpr FlagSpec kCreateFlags[] = {
+    {"--partitions", "N", "number of Raft groups to spread the keys over (default: 1)"},
+    kKeysMax,
+    kBytesMax,
+    kCompressAbove};
+constexpr FlagSpec kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove};
+
+const Command kKeyspaceCommands[] = {
+    {"create", "NAME", "Create a keyspace.",
+     "With one partition, a transaction can combine any keys. With more partitions, several\n"
+     "nodes share the load. Examples:\n"
+     "  quorate keyspace create orders --keys-max 1000000\n"
+     "  quorate keyspace create sessions --partitions 12\n"
+     "  quorate kv put 17 '{...}' --keyspace orders",
+     kCreateFlags, 1, 1, create},
+    {"list",
+     "",
+     "List all keyspaces with their quotas.",
+     "Example:\n  quorate keyspace list --json",
+     {},
+     0,
+     0,
+     list_keyspaces},
+    {"status",
+     "NAME",
+     "Show a keyspace and its size.",
+     "Example:\n  quorate keyspace status orders",
+     {},
+     1,
+     1,
+     status},
+    {"change", "NAME", "Change the quotas or the compression threshold.",
+     "Lowering a quota deletes nothing. Writes are rejected until there is room. Examples:\n"
+     "  quorate keyspace change orders --bytes-max 1073741824\n"
+     "  quorate keyspace change orders --keys-max none\n"
+     "  quorate keyspace change orders --compress-above 4096",
+     kChangeFlags, 1, 1, update_keyspace},
+    {"drop",
+     "NAME",
+     "Drop a keyspace with all its keys.",
+     "Writes are rejected immediately, and the keys are deleted in the background. Example:\n"
+     "  quorate keyspace drop orders",
+     {},
+     1,
+     1,
+     drop},
+};
+
+}  // namespace
+
+std::span<const Command> keyspace_commands() { return kKeyspaceCommands; }
+
+ExitCode keyspace_main(const std::vector<std::string>& words, ConsoleIo& io) {
+  return run_command("keyspace", "Keyspaces: named sets of keys with their own quota.",
+                     kKeyspaceCommands, words, io);
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,554 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/cli/commands/migrate/key_copier.h"
+
+#include <algorithm>
+#include <bit>
+#include <cstdlib>
+
+#include "base/hash.h"
+#include "base/limits.h"
+#include "base/prng.h"
+#include "programs/cli/commands/migrate/batch_uploader.h"
+
+namespace quorate::cli {
+namespace {
+
+using kv::ElementCursor;
+using redis::Type;
+
+constexpr uint64_t kElementsAtOnce = 500;
+constexpr size_t kCommandsAtOnce = 1'000;
+// The target size of a command and of a batch of commands. Nothing more is added once this size is
+// reached.
+constexpr size_t kEnoughBytes = 1024 * 1024;
+
+size_t size_of(const Strings& words) {
+  size_t bytes = 0;
+  for (const std::string& word : words) {
+    bytes += word.size();
+  }
+  return bytes;
+}
+
+// ---- reading -----------------------------------------------------------------------------------
+
+// Runs HPEXPIRETIME commands on `source`. A server without that command has no hash field TTLs, so
+// the result is then a null reply for each command.
+Result<std::vector<ReplyTree>> read_field_expiries(RedisEndpoint& source,
+                                                   const std::vector<Strings>& commands) {
+  Result<std::vector<ReplyTree>> replies = source.run(commands);
+  if (replies.status().code() == Code::kInvalidArgument ||
+      (replies.ok() && !replies->empty() && replies->front().is_error() &&
+       replies->front().text.starts_with("ERR unknown command"))) {
+    return std::vector<ReplyTree>(commands.size());
+  }
+  return replies;
+}
+
+// Builds an HPEXPIRETIME command for the hash fields in an HSCAN reply. Returns an empty command if
+// the reply has no such fields.
+Strings field_expiry_command(ElementCursor paging, const ReplyTree& page) {
+  if (paging.type != Type::kHash || page.is_error()) {
+    return {};
+  }
+  const std::vector<Strings> fields = paging.parse_page(page);
+  Strings command = {"HPEXPIRETIME", paging.key, "FIELDS", std::to_string(fields.size())};
+  for (const Strings& field : fields) {
+    command.push_back(field[0]);
+  }
+  return fields.empty() ? Strings() : command;
+}
+
+// Reads one collection, such as a hash or a stream, page by page, and emits the commands that
+// recreate it. After an error reply, it records the key as a failure and stops.
+class CollectionReader {
+ public:
+  CollectionReader(RedisEndpoint& source, ElementCursor paging, KeySink& sink)
+      : source_(source), paging_(std::move(paging)), key_(paging_.key), sink_(sink) {}
+
+  // `reply` is the reply to the command for the first page, which the caller has already sent.
+  // For a hash, `expiries` is the reply to field_expiry_command() for that page.
+  Status read(ReplyTree reply, ReplyTree expiries) {
+    RETURN_IF_ERROR(emit({"DEL", key_}));
+    const bool is_stream = paging_.type == Type::kStream;
+    if (is_stream) {
+      RETURN_IF_ERROR(read_consumer_groups());
+    }
+    while (!sink_.failures.contains(key_)) {
+      if (reply.is_too_large() && paging_.limit > 1) {
+        paging_.limit /= 2;
+      } else if (check_reply(reply) && check_reply(expiries)) {
+        if (is_stream) {
+          RETURN_IF_ERROR(add_entries(paging_.parse_page(reply)));
+        } else {
+          RETURN_IF_ERROR(add_with_expiries(paging_.parse_page(reply), expiries));
+        }
+        if (paging_.cursor.empty()) {
+          if (!is_stream) {
+            return Status::success();
+          }
+          return finish_stream();
+        }
+      }
+      Result<std::vector<ReplyTree>> next = source_.run({paging_.command()});
+      RETURN_IF_ERROR(next);
+      reply = std::move(next->front());
+      expiries = {};
+      if (const Strings command = field_expiry_command(paging_, reply); !command.empty()) {
+        next = read_field_expiries(source_, {command});
+        RETURN_IF_ERROR(next);
+        expiries = std::move(next->front());
+      }
+    }
+    return Status::success();
+  }
+
+ private:
+  Status emit(Strings command) { return sink_.add_command(key_, std::move(command)); }
+
+  bool check_reply(const ReplyTree& reply) {
+    if (reply.is_error()) {
+      sink_.failures.emplace(key_, reply.text);
+    }
+    return !reply.is_error();
+  }
+
+  // Emits the commands that add these elements and set their TTLs. For a hash, `expiries` is the
+  // HPEXPIRETIME reply for the same fields; it is null if no field can have a TTL.
+  Status add_with_expiries(std::vector<Strings> elements, const ReplyTree& expiries) {
+    constexpr int64_t kNoSuchField = -2;
+    std::vector<Strings> kept;
+    std::vector<Strings> commands;
+    for (size_t at = 0; at < elements.size(); ++at) {
+      const ReplyTree& time = expiries.at(at);
+      if (time.number > 0) {
+        commands.push_back({"HPEXPIREAT", key_, time.text, "FIELDS", "1", elements[at][0]});
+      }
+      if (time.number != kNoSuchField) {  // otherwise the field has just expired
+        kept.push_back(std::move(elements[at]));
+      }
+    }
+    RETURN_IF_ERROR(add(std::move(kept)));
+    for (Strings& command : commands) {
+      RETURN_IF_ERROR(emit(std::move(command)));
+    }
+    return Status::success();
+  }
+
+  static const char* add_command_of(Type type) {
+    switch (type) {
+      case Type::kList: return "RPUSH";
+      case Type::kSet: return "SADD";
+      case Type::kHash: return "HSET";
+      default: return "ZADD";
+    }
+  }
+
+  Status add(std::vector<Strings> elements) {
+    const Type type = paging_.type;
+    const Strings command_prefix = {add_command_of(type), key_};
+    Strings command = command_prefix;
+    size_t bytes = 0;
+    for (Strings& element : elements) {
+      if (type == Type::kSortedSet) {
+        std::swap(element[0], element[1]);
+      }
+      bytes += size_of(element);
+      std::move(element.begin(), element.end(), std::back_inserter(command));
+      if (bytes >= kEnoughBytes || &element == &elements.back()) {
+        RETURN_IF_ERROR(emit(std::exchange(command, command_prefix)));
+        bytes = 0;
+      }
+    }
+    return Status::success();
+  }
+
+  Status read_consumer_groups() {
+    Result<std::vector<ReplyTree>> info =
+        source_.run({{"XINFO", "STREAM", key_, "FULL", "COUNT", "1"}});
+    RETURN_IF_ERROR(info);
+    stream_info_ = std::move(info->front());
+    if (stream_info_.field("iids-tracked").number > 0) {
+      sink_.failures.emplace(key_,
+                             "it has idempotency IDs (XADD IDMP), which Quorate does not support");
+    }
+    for (const ReplyTree& group :
+         (check_reply(stream_info_) ? stream_info_.field("groups") : stream_info_).items) {
+      const std::string& name = group.field("name").text;
+      RETURN_IF_ERROR(emit(
+          {"XGROUP", "CREATE", key_, name, group.field("last-delivered-id").text, "MKSTREAM"}));
+      for (const ReplyTree& consumer : group.field("consumers").items) {
+        RETURN_IF_ERROR(
+            emit({"XGROUP", "CREATECONSUMER", key_, name, consumer.field("name").text}));
+      }
+      RETURN_IF_ERROR(read_pending(name));
+    }
+    return Status::success();
+  }
+
+  // Copies the pending entries of a consumer group with XCLAIM. XCLAIM works only on existing
+  // entries, but a pending entry may have been deleted from the stream. So a placeholder entry is
+  // added and claimed for each pending id, before the real entries are copied. XTRIM then removes
+  // the placeholders. XDEL is not used, because it would raise the stream's maximum deleted ID.
+  Status read_pending(const std::string& group) {
+    for (std::string from = "-"; !from.empty();) {
+      const Result<std::vector<ReplyTree>> replies = source_.run(
+          {{"TIME"}, {"XPENDING", key_, group, from, "+", std::to_string(kElementsAtOnce)}});
+      RETURN_IF_ERROR(replies);
+      const ReplyTree& time = replies->front();
+      const ReplyTree& page = replies->back();
+      if (!check_reply(time) || !check_reply(page) || page.items.empty()) {
+        break;
+      }
+      const int64_t now =
+          std::atoll(time.at(0).text.c_str()) * 1'000 + std::atoll(time.at(1).text.c_str()) / 1'000;
+      for (const ReplyTree& each : page.items) {  // id, consumer, idle time, deliveries
+        const std::string& id = each.at(0).text;
+        if (each.at(2).number < 0) {
+          sink_.failures.emplace(
+              key_, "it has a pending entry released with XNACK, which Quorate does not support");
+        }
+        // XCLAIM needs an existing entry, so add a placeholder. NOMKSTREAM only makes this command
+        // differ from the XADD of a real entry with an empty field, because a copy is verified by
+        // comparing hashes of the emitted commands.
+        RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
+        RETURN_IF_ERROR(
+            emit({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT", each.at(3).text,
+                  "FORCE", "JUSTID", "TIME", std::to_string(now - each.at(2).number)}));
+      }
+      RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", "0"}));
+      RETURN_IF_ERROR(emit({"XSETID", key_, "0-0", "ENTRIESADDED", "0"}));
+      const bool is_last = page.items.size() < kElementsAtOnce;
+      if (is_last) {
+        from = "";
+      } else {
+        from = kv::next_entry_id(page.items.back().at(0).text);
+      }
+    }
+    return Status::success();
+  }
+
+  Status add_entries(std::vector<Strings> entries) {
+    for (Strings& entry : entries) {
+      entry.insert(entry.begin(), {"XADD", key_});
+      RETURN_IF_ERROR(emit(std::move(entry)));
+      ++length_;
+    }
+    return Status::success();
+  }
+
+  Status finish_stream() {
+    const std::vector<ReplyTree>& groups = stream_info_.field("groups").items;
+    if (length_ == 0 && groups.empty()) {
+      RETURN_IF_ERROR(emit({"XGROUP", "CREATE", key_, "new", "0", "MKSTREAM"}));
+      RETURN_IF_ERROR(emit({"XGROUP", "DESTROY", key_, "new"}));
+    }
+    // Redis before version 7 does not report these two fields, so they may be null.
+    const ReplyTree& added = stream_info_.field("entries-added");
+    const ReplyTree& deleted = stream_info_.field("max-deleted-entry-id");
+    const std::string& last = stream_info_.field("last-generated-id").text;
+    const std::string deleted_id = deleted.is_null() ? "0-0" : deleted.text;
+    // In Redis 7.0, a stream's maximum deleted ID can be above its last ID. Reproducing that takes
+    // two XSETID commands. A target that behaves like a newer Redis rejects the second command, and
+    // the key is then reported as not copied.
+    const bool is_above_last = kv::parse_entry_id(last) < kv::parse_entry_id(deleted_id);
+    RETURN_IF_ERROR(
+        emit({"XSETID", key_, is_above_last ? deleted_id : last, "ENTRIESADDED",
+              added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID", deleted_id}));
+    if (is_above_last) {
+      RETURN_IF_ERROR(emit({"XSETID", key_, last}));
+    }
+    // Set each group's ENTRIESREAD last, because the target may cap it at the stream's
+    // ENTRIESADDED.
+    for (const ReplyTree& group : groups) {
+      Strings command = {"XGROUP", "SETID", key_, group.field("name").text,
+                         group.field("last-delivered-id").text};
+      if (const ReplyTree& count = group.field("entries-read"); !count.is_null()) {
+        command.insert(command.end(), {"ENTRIESREAD", count.text});
+      }
+      RETURN_IF_ERROR(emit(std::move(command)));
+    }
+    return Status::success();
+  }
+
+  RedisEndpoint& source_;
+  ElementCursor paging_;
+  const std::string& key_;
+  KeySink& sink_;
+  // The remaining members are only used for a stream. stream_info_ is the reply of XINFO STREAM
+  // FULL.
+  ReplyTree stream_info_;
+  uint64_t length_ = 0;  // the entries copied so far, without placeholders
+};
+
+// Collections are read in pages, and `pages` has the first page of each key. Reads the expiry times
+// of the hash fields in these pages, with one pipeline of HPEXPIRETIME commands.
+Result<std::vector<ReplyTree>> read_first_expiries(
+    RedisEndpoint& source, const std::vector<std::pair<ElementCursor, int64_t>>& found,
+    const std::vector<ReplyTree>& pages) {
+  std::vector<Strings> commands;
+  std::vector<size_t> key_indexes;
+  for (size_t at = 0; at < found.size(); ++at) {
+    if (Strings command = field_expiry_command(found[at].first, pages[at]); !command.empty()) {
+      commands.push_back(std::move(command));
+      key_indexes.push_back(at);
+    }
+  }
+  Result<std::vector<ReplyTree>> replies = read_field_expiries(source, commands);
+  RETURN_IF_ERROR(replies);
+  std::vector<ReplyTree> all(found.size());
+  for (size_t at = 0; at < key_indexes.size(); ++at) {
+    all[key_indexes[at]] = std::move((*replies)[at]);
+  }
+  return all;
+}
+
+Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
+  std::vector<Strings> commands;
+  for (const std::string& key : keys) {  // PTTL is the fallback for Redis before version 7
+    commands.insert(commands.end(), {{"TYPE", key}, {"PEXPIRETIME", key}, {"PTTL", key}});
+  }
+  const Result<std::vector<ReplyTree>> metadata = source.run(std::exchange(commands, {}));
+  RETURN_IF_ERROR(metadata);
+  std::vector<std::pair<ElementCursor, int64_t>> found;  // with the time of expiry, or 0
+  for (size_t at = 0; at < keys.size(); ++at) {
+    const std::span<const ReplyTree> key_metadata = std::span(*metadata).subspan(3 * at, 3);
+    const std::optional<Type> type = kv::parse_type(key_metadata[0].text);
+    if (key_metadata[0].is_error() || key_metadata[2].is_error()) {
+      sink.failures.emplace(keys[at], key_metadata[key_metadata[0].is_error() ? 0 : 2].text);
+    } else if (!type.has_value() && key_metadata[0].text != "none") {
+      sink.failures.emplace(keys[at],
+                            "its type " + key_metadata[0].text + " belongs to a Redis module");
+    } else if (type.has_value() && key_metadata[2].number != -2) {
+      int64_t estimated_expiry = 0;
+      if (key_metadata[2].number >= 0) {
+        estimated_expiry = static_cast<int64_t>(now_millis()) + key_metadata[2].number;
+      }
+      found.emplace_back(ElementCursor{.type = *type, .key = keys[at], .limit = kElementsAtOnce},
+                         key_metadata[1].is_error() ? estimated_expiry
+                                                    : std::max<int64_t>(key_metadata[1].number, 0));
+      commands.push_back(found.back().first.command());
+    }
+  }
+  Result<std::vector<ReplyTree>> pages = source.run(commands);
+  RETURN_IF_ERROR(pages);
+  const Result<std::vector<ReplyTree>> expiries = read_first_expiries(source, found, *pages);
+  RETURN_IF_ERROR(expiries);
+  for (size_t at = 0; at < found.size(); ++at) {
+    const auto& [paging, end] = found[at];
+    ReplyTree& page = (*pages)[at];
+    if (paging.type != Type::kString) {
+      RETURN_IF_ERROR(
+          CollectionReader(source, paging, sink).read(std::move(page), (*expiries)[at]));
+      if (end != 0) {
+        RETURN_IF_ERROR(
+            sink.add_command(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
+      }
+    } else if (page.is_error()) {
+      sink.failures.emplace(paging.key, page.text);
+    } else if (!page.is_null()) {
+      Strings command = {"SET", paging.key, std::move(page.text), "PXAT", std::to_string(end)};
+      command.resize(end == 0 ? 3 : 5);
+      RETURN_IF_ERROR(sink.add_command(paging.key, std::move(command)));
+    }
+  }
+  return Status::success();
+}
+
+// ---- comparing ---------------------------------------------------------------------------------
+
+// Computes hashes of each key's content, so that two copies can be compared. The result does not
+// depend on the page size, or on the order in which a set or hash returns its members.
+class FingerprintSink final : public KeySink {
+ public:
+  struct Fingerprint {
+    std::vector<uint64_t> hashes;
+    int64_t end = 0;
+  };
+
+  Status add_command(const std::string& key, Strings command) override {
+    Fingerprint& fingerprint = fingerprints_[key];
+    const std::string name = command.front();
+    if (name == "PEXPIREAT" || (name == "SET" && command.size() > 3)) {
+      fingerprint.end = std::atoll(command.back().c_str());
+      command.resize(name == "SET" ? 3 : 0);
+    } else if (name == "XCLAIM") {
+      command.pop_back();  // ignore the delivery time, which is only approximate
+    }
+    size_t width = 0;
+    if (name == "RPUSH" || name == "SADD") {
+      width = 1;
+    } else if (name == "HSET" || name == "ZADD") {
+      width = 2;
+    } else {
+      width = command.size() - 2;
+    }
+    for (size_t at = 2; at < command.size(); at += width) {
+      uint64_t hash = hash64(name, name == "RPUSH" ? fingerprint.hashes.size() : 0);
+      for (size_t word = at; word < at + width; ++word) {
+        // Hash a score by its numeric value, because versions of Redis print it with different
+        // digits.
+        if (name == "ZADD" && word == at) {
+          hash = mix64(hash ^ std::bit_cast<uint64_t>(std::atof(command[at].c_str()) + 0.0));
+        } else {
+          hash = hash64(command[word], hash);
+        }
+      }
+      fingerprint.hashes.push_back(hash);
+    }
+    return Status::success();
+  }
+
+  // Returns the sorted hashes of a key. Duplicates are removed, because SSCAN and HSCAN may return
+  // a member twice.
+  Fingerprint take_fingerprint(const std::string& key) {
+    Fingerprint fingerprint = std::move(fingerprints_[key]);
+    std::sort(fingerprint.hashes.begin(), fingerprint.hashes.end());
+    fingerprint.hashes.erase(std::unique(fingerprint.hashes.begin(), fingerprint.hashes.end()),
+                             fingerprint.hashes.end());
+    return fingerprint;
+  }
+
+ private:
+  std::map<std::string, Fingerprint> fingerprints_;
+};
+
+std::string describe_difference(const FingerprintSink::Fingerprint& source,
+                                const FingerprintSink::Fingerprint& target) {
+  constexpr int64_t kClocksDifferMillis = 1'000;
+  if (source.hashes.empty() != target.hashes.empty()) {
+    const int64_t end = std::max(source.end, target.end);
+    const bool has_ended =
+        end != 0 && end < static_cast<int64_t>(now_millis()) + kClocksDifferMillis;
+    if (has_ended) {
+      return "";
+    }
+    if (source.hashes.empty()) {
+      return "it exists only in Quorate";
+    }
+    return "it exists only in Redis";
+  }
+  if (source.hashes != target.hashes) {
+    return "its contents differ";
+  }
+  if (std::abs(source.end - target.end) > kClocksDifferMillis) {
+    return "its expiry time differs";
+  }
+  return "";
+}
+
+}  // namespace
+
+Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
+  for (size_t at = 0; at < keys.size(); at += kKeysAtOnce) {
+    RETURN_IF_ERROR(
+        read_key_batch(source, keys.subspan(at, std::min(kKeysAtOnce, keys.size() - at)), sink));
+  }
+  return Status::success();
+}
+
+Result<std::map<std::string, std::string>> compare_keys(RedisEndpoint& source,
+                                                        RedisEndpoint& target,
+                                                        std::span<const std::string> keys) {
+  FingerprintSink source_sink;
+  FingerprintSink target_sink;
+  RETURN_IF_ERROR(read_keys(source, keys, source_sink));
+  RETURN_IF_ERROR(read_keys(target, keys, target_sink));
+  source_sink.failures.merge(target_sink.failures);
+  for (const std::string& key : keys) {
+    if (const std::string text = describe_difference(source_sink.take_fingerprint(key),
+                                                     target_sink.take_fingerprint(key));
+        !text.empty()) {
+      source_sink.failures.emplace(key, text);
+    }
+  }
+  return std::move(source_sink.failures);
+}
+
+Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> keys) {
+  Strings found;
+  for (size_t begin = 0; begin < keys.size(); begin += kCommandsAtOnce) {
+    std::vector<Strings> commands;
+    for (size_t at = begin; at < std::min(keys.size(), begin + kCommandsAtOnce); ++at) {
+      commands.push_back({"EXISTS", keys[at]});
+    }
+    const Result<std::vector<ReplyTree>> replies = peer.run(commands);
+    RETURN_IF_ERROR(replies);
+    for (size_t at = 0; at < commands.size(); ++at) {
+      if ((*replies)[at].text != "0") {
+        found.push_back(keys[begin + at]);
+      }
+    }
+  }
+  return found;
+}
+
+Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer) {
+  const Result<ReplyTree> list = peer.run_one({"FUNCTION", "LIST", "WITHCODE"});
+  std::map<std::string, std::string> libraries;
+  if (!list.ok() && list.status().message().starts_with("FUNCTION: ERR unknown command")) {
+    return libraries;  // Redis before version 7 has no functions
+  }
+  RETURN_IF_ERROR(list);
+  for (const ReplyTree& library : list->items) {
+    libraries[library.field("library_name").text] = library.field("library_code").text;
+  }
+  return libraries;
+}
+
+// ---- writing -----------------------------------------------------------------------------------
+
+Status KeyWriter::add_command(const std::string& key, Strings command) {
+  const size_t bytes = size_of(command);
+  if (command.front() == "DEL") {
+    collections_.push_back(key);
+  }
+  if (bytes > limits::kValueBytesMax + limits::kRedisMemberBytesMax + 2 * kEnoughBytes) {
+    failures.emplace(key, "a value or an element is larger than 8 MiB");
+  }
+  if (command.front() == "HPEXPIREAT") {
+    if (!has_field_expiry_.has_value()) {
+      const auto probe = read_field_expiries(target_, {{"HPEXPIRETIME", key, "FIELDS", "1", "f"}});
+      RETURN_IF_ERROR(probe);
+      has_field_expiry_ = !probe->front().is_null();
+    }
+    if (!*has_field_expiry_) {
+      failures.emplace(key, "its fields have TTLs, which this cluster does not support");
+    }
+  }
+  if (failures.contains(key)) {
+    return Status::success();
+  }
+  commands_.push_back(std::move(command));
+  keys_.push_back(key);
+  bytes_ += bytes;
+  if (bytes_ < kEnoughBytes && commands_.size() < kCommandsAtOnce) {
+    return Status::success();
+  }
+  return send();
+}
+
+Status KeyWriter::send() {
+  const Result<std::vector<ReplyTree>> replies = target_.run(std::exchange(commands_, {}));
+  RETURN_IF_ERROR(replies);
+  for (size_t at = 0; at < keys_.size(); ++at) {
+    if ((*replies)[at].is_error()) {
+      failures.emplace(keys_[at], (*replies)[at].text);
+    }
+  }
+  keys_.clear();
+  bytes_ = 0;
+  return Status::success();
+}
+
+Status KeyWriter::finish() {
+  RETURN_IF_ERROR(send());
+  for (const std::string& key : std::exchange(collections_, {})) {
+    if (failures.contains(key)) {
+      RETURN_IF_ERROR(target_.run_one({"DEL", key}).status());
+    }
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,433 @@
+// SPDX-License-Identifier: Apache-2.0
+// The subcommands of "quorate stream". They manage the cluster's jobs, partly through generated
+// commands (verb_commands.h), and run SQL on the local machine. SQL is run by a separate program,
+// quorate-stream, so that the server need not link the SQL engine.
+#include "programs/cli/commands/stream.h"
+
+#include <spawn.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdio>
+#include <filesystem>
+#include <vector>
+
+#include "programs/cli/commands.h"
+#include "programs/cli/external_program.h"
+#include "programs/cli/requests.h"
+#include "programs/cli/table.h"
+#include "programs/cli/verb_call.h"
+#include "programs/cli/verb_commands.h"
+#include "programs/system/files.h"
+#include "service/stream/frontend/describe.h"
+#include "service/stream/job_verbs.h"
+
+namespace quorate::cli {
+
+namespace jobs = service::stream;
+
+namespace {
+
+constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
+                                                "bench", "export",  "worker"};
+// These commands are hidden from the command line. They are only called through the APIs, by
+// workers and by "quorate stream export".
+constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
+
+constexpr ExternalProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
+                                     "quorate-stream"};
+
+struct SqlScript {
+  std::string name;
+  std::string text;
+};
+
+// Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
+// errors. If the check cannot run, for example because the program is not installed, returns true.
+bool validate_scripts(const std::vector<SqlScript>& scripts, bool is_for_flink) {
+  const system::File input(std::tmpfile());
+  std::vector<std::string> words = {std::string(kEngine.name),
+                                    is_for_flink ? "check-flink" : "check-scripts"};
+  for (const SqlScript& script : scripts) {
+    words.insert(words.end(), {script.name, std::to_string(script.text.size())});
+    if (input == nullptr ||
+        std::fwrite(script.text.data(), 1, script.text.size(), input.get()) != script.text.size()) {
+      return true;
+    }
+  }
+  if (std::fflush(input.get()) != 0 || ::lseek(::fileno(input.get()), 0, SEEK_SET) != 0) {
+    return true;
+  }
+  const std::vector<char*> arguments = make_argv(words);
+  posix_spawn_file_actions_t actions;
+  ::posix_spawn_file_actions_init(&actions);
+  ::posix_spawn_file_actions_adddup2(&actions, ::fileno(input.get()), STDIN_FILENO);
+  pid_t process = 0;
+  const bool spawned = ::posix_spawn(&process, sibling_path(kEngine).c_str(), &actions, nullptr,
+                                     arguments.data(), environ) == 0 ||
+                       ::posix_spawnp(&process, arguments.front(), &actions, nullptr,
+                                      arguments.data(), environ) == 0;
+  ::posix_spawn_file_actions_destroy(&actions);
+  int state = 0;
+  while (spawned && ::waitpid(process, &state, 0) < 0 && errno == EINTR) {
+  }
+  return !spawned || !WIFEXITED(state) ||
+         WEXITSTATUS(state) != static_cast<int>(ExitCode::kRefused);
+}
+
+// A placeholder handler for commands that quorate-stream runs. They are in kStreamCommands only so
+// that the help lists them.
+ExitCode engine_command_stub(CommandContext& context) {
+  return context.usage_error("this command is run by the program quorate-stream");
+}
+
+ExitCode submit(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  std::vector<SqlScript> scripts;
+  std::string script;
+  for (const std::string& path : arguments.words) {
+    const Result<std::string> text = system::read_file(path);
+    if (!text.ok()) {
+      return context.fail_input(text.status());
+    }
+    scripts.push_back({path, *text});
+    script += *text + "\n";
+  }
+  if (!arguments.has("--no-check") && !validate_scripts(scripts, arguments.has("--runner"))) {
+    context.io().error("Nothing was submitted. Fix the script, or skip the check: --no-check\n");
+    return ExitCode::kRefused;
+  }
+  const std::string name = arguments.value("--name").value_or(
+      std::filesystem::path(arguments.words.front()).stem().string());
+  jobs::Submit verb = {.job = name, .script = script};
+  for (const auto& [flag, field] :
+       {std::pair("--failures-max", &verb.failures_max), std::pair("--savepoint", &verb.savepoint),
+        std::pair("--parallel", &verb.parallel)}) {
+    if (const auto value = arguments.value(flag)) {
+      const Result<uint64_t> number = parse_whole(*value, flag);
+      if (!number.ok()) {
+        return context.usage_error(number.status().message());
+      }
+      *field = *number;
+    }
+  }
+  const auto answer = call_verb(context, verb, {"--pool", "--interval", "--from", "--runner"});
+  return print_response(context, answer, [&name](const jobs::SubmitResult& response) {
+    return name + (response.created ? " submitted\n" : " already exists\n");
+  });
+}
+
+ExitCode resume(CommandContext& context) {
+  const std::string& name = context.arguments().words[0];
+  const auto job = call_verb(context, jobs::Info{name}, {"--pool"});
+  if (!job.ok()) {
+    return context.fail(job.status());
+  }
+  const Result<uint64_t> parallel =
+      parse_whole(context.arguments().value("--parallel").value_or(std::to_string(job->parallel)),
+                  "--parallel");
+  if (!parallel.ok()) {
+    return context.usage_error(parallel.status().message());
+  }
+  const jobs::Submit resubmit = {.job = name,
+                                 .script = job->script,
+                                 .pool = job->pool,
+                                 .interval = job->interval,
+                                 .failures_max = job->failures_max,
+                                 .from = job->progress.checkpoint != 0 ? name : std::string_view(),
+                                 .parallel = *parallel,
+                                 .runner = job->runner};
+  return print_response(context, call_verb(context, resubmit),
+                        [&name](const jobs::SubmitResult& response) {
+                          return name + (response.created ? " submitted\n" : " has not ended\n");
+                        });
+}
+
+ExitCode list_jobs(CommandContext& context) {
+  std::string prefix;
+  if (!context.arguments().words.empty()) {
+    prefix = context.arguments().words[0];
+  }
+  return print_response(
+      context, call_verb(context, jobs::List{prefix}), [](const jobs::JobPage& page) {
+        std::vector<std::vector<std::string>> rows = {
+            {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
+        for (const auto& [name, pool, job_status, progress] : page.jobs) {
+          std::string error(job_status.error.substr(0, job_status.error.find('\n')));
+          if (error.size() < job_status.error.size()) {
+            error += " See: quorate stream status " + escape_for_terminal(name);
+            if (pool != jobs::Info().pool) {
+              error += " --pool " + escape_for_terminal(pool);
+            }
+          }
+          rows.push_back({escape_for_terminal(name), enum_name(job_status.state),
+                          escape_for_terminal(job_status.worker), std::to_string(progress.rows),
+                          std::to_string(progress.checkpoint), std::to_string(job_status.failures),
+                          error});
+        }
+        return table(rows, 2);
+      });
+}
+
+constexpr FlagSpec kJobSubmitFlags[] = {
+    {"--name", "NAME", "name of the job (default: the name of the file)"},
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
+    {"--interval", "DURATION", "time between two checkpoints (default: 200ms)"},
+    {"--failures-max", "N", "give up after this many consecutive failures (default: 10)"},
+    {"--from", "JOB", "start with the state of this job"},
+    {"--savepoint", "N", "with --from: the savepoint to start from (default: the last checkpoint)"},
+    {"--parallel", "N", "threads that read the sources (default: 1)"},
+    {"--runner", "flink=URL", "run the job in Apache Flink; add ,state=rocksdb for state on disk"},
+    {"--no-check", "", "do not validate the script locally before submitting it"}};
+
+constexpr FlagSpec kJobStatusFlags[] = {
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"}};
+constexpr FlagSpec kResumeFlags[] = {
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
+    {"--parallel", "N", "threads that read the sources (default: as before)"}};
+constexpr FlagSpec kWorkersFlags[] = {
+    {"--pool", "PREFIX", "only pools whose names begin with this prefix"}};
+
+const Command kStreamCommands[] = {
+    {"run",
+     "[OPTIONS] SCRIPT...",
+     "Run SQL on this machine, until its input ends.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
+    {"explain",
+     "SCRIPT...",
+     "Show the steps of each query, and what they wait for.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
+    {"validate",
+     "SCRIPT...",
+     "Check that queries can run indefinitely.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
+    {"bench",
+     "[OPTIONS] SCRIPT...",
+     "Measure how fast a script runs.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
+    {"export",
+     "[OPTIONS] JOB",
+     "Write the state of a job into Parquet files.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
+    {"worker",
+     "[OPTIONS]",
+     "Run jobs of the cluster on this machine.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
+    {"submit", "SCRIPT...", "Run SQL in the cluster.",
+     "The job runs until its input ends or you cancel the job. If its worker fails,\n"
+     "another worker takes over.\n"
+     "Examples:\n  quorate stream submit clicks.sql\n"
+     "  quorate stream submit tables.sql q5.sql --name q5 --interval 1s",
+     kJobSubmitFlags, 1, 100, submit},
+    {"ls",
+     "[PREFIX]",
+     "List jobs with their states, workers and errors.",
+     "Example:\n  quorate stream ls",
+     {},
+     0,
+     1,
+     list_jobs},
+    {"status", "JOB", "Show the state, progress and errors of a job.",
+     "Lists the steps of the job's queries, which 'quorate stream explain' describes.\n"
+     "The column BUSY is the load of each thread.\n"
+     "Example:\n  quorate stream status clicks",
+     kJobStatusFlags, 1, 1, stream_status},
+    {"resume", "JOB", "Restart a job that has ended, from its last checkpoint.",
+     "A job without a checkpoint, such as one that was restored from a backup, runs from the\n"
+     "beginning.\nExample:\n  quorate stream resume clicks",
+     kResumeFlags, 1, 1, resume},
+    {"workers", "", "List the stream workers and their job slots.",
+     "Example:\n  quorate stream workers", kWorkersFlags, 0, 0, stream_workers},
+};
+
+}  // namespace
+
+std::span<const Command> stream_commands() {
+  static const std::vector<Command> kAll = [] {
+    std::vector<Command> commands = verb_commands(service::describe_stream(), kStreamCommands);
+    std::erase_if(commands, [](const Command& command) {
+      return std::find(std::begin(kNotForPeople), std::end(kNotForPeople), command.name) !=
+             std::end(kNotForPeople);
+    });
+    return commands;
+  }();
+  return kAll;
+}
+
+ExitCode stream_main(const std::vector<std::string>& words, ConsoleIo& io) {
+  const auto is_help = [](const std::string& word) {
+    return word == "help" || word == "--help" || word == "-h";
+  };
+  const bool wants_help = std::any_of(words.begin(), words.end(), is_help);
+  // The index of the subcommand in `words`: normally 0, but 1 after "help", as in "help run".
+  const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;
+  const bool is_for_engine =
+      words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
+                                          words[command]) != std::end(kEngineCommands);
+  if (is_for_engine) {
+    return exec_program(kEngine, wants_help ? std::vector<std::string>{"help"} : words, io);
+  }
+  return run_command("stream", "SQL over events as they arrive.", stream_commands(), words, io);
+}
+
+// ---- the status of jobs and workers -------------------------------------------------------------
+
+namespace jobs = service::stream;
+using std::to_string;
+
+namespace {
+
+// The event time is zero before the first row, and Stamp::never() after the source has ended.
+bool is_valid_event_time(Stamp event_time) {
+  return event_time != Stamp() && event_time != Stamp::never();
+}
+
+using ReceivedJob = DecodedResponse<jobs::JobDetails>;
+
+std::string format_list(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
+  std::string text;
+  for (const uint64_t number : numbers) {
+    if (!text.empty()) {
+      text += ", ";
+    }
+    text += to_string(number) + std::string(unit);
+  }
+  return text;
+}
+
+// Escapes a text for the terminal, but keeps its line breaks, because the error message for a
+// script has several lines.
+std::string escape_lines(std::string_view text) {
+  std::string lines;
+  while (!text.empty()) {
+    const size_t end = std::min(text.find('\n'), text.size());
+    lines += escape_for_terminal(text.substr(0, end)) + "\n";
+    text.remove_prefix(std::min(end + 1, text.size()));
+  }
+  return lines;
+}
+
+std::string describe_progress(const ReceivedJob& job) {
+  const jobs::Progress& progress = job.progress;
+  const jobs::JobLoadMetrics& load = progress.load;
+  // The rate and the lag are shown only for a running job, because they are outdated otherwise.
+  const bool is_running = job.job_status.state == jobs::JobState::kRunning;
+  std::string text = "read " + to_string(progress.rows) + " rows" +
+                     (is_running ? ", " + to_string(progress.rows_per_second) + " per second; " +
+                                       to_string(load.lag) + " unread rows in the sources\n"
+                                 : "\n");
+  if (load.late + load.skipped > 0) {
+    text += "dropped: rows that were late or have no event time: " + to_string(load.late) +
+            ", lines that could not be read: " + to_string(load.skipped) + "\n";
+  }
+  if (is_running && is_valid_event_time(progress.event_time)) {
+    text +=
+        "event time is " + format_duration(job.age_of(progress.event_time)) + " behind the clock" +
+        (load.slowest.empty() ? "" : ", because of " + escape_for_terminal(load.slowest)) + "\n";
+  }
+  if (progress.checkpoint_at != Stamp()) {
+    text += "checkpoint " + to_string(progress.checkpoint) + " completed " +
+            format_duration(job.age_of(progress.checkpoint_at)) +
+            " ago: " + to_string(progress.state_bytes) + " bytes\n";
+  }
+  if (!job.report.url.empty()) {
+    text += "in Flink: " + escape_for_terminal(job.report.url) + "\n";
+  }
+  return text + (job.savepoints.empty() ? "" : "savepoints: " + format_list(job.savepoints) + "\n");
+}
+
+std::string describe_steps(const jobs::JobReport& report) {
+  std::vector<std::vector<std::string>> rows = {
+      {"STEP", "NAME", "INPUTS", "ROWS/S", "BUSY", "HOT KEY"}};
+  for (const jobs::JobReport::StepReport& step : report.steps) {
+    const std::string key(step.hot_key);
+    rows.push_back(
+        {to_string(rows.size() - 1), std::string(step.name.substr(0, step.name.find('\n'))),
+         format_list(step.inputs), to_string(step.rows_per_second), format_list(step.busy, "%"),
+         key.empty() ? "" : key + " (" + to_string(step.hot_share) + "%)"});
+  }
+  if (rows.size() <= 1) {
+    return "";
+  }
+  return "\n" + table(rows);
+}
+
+std::string describe_partitions(const ReceivedJob& job) {
+  std::vector<std::vector<std::string>> rows = {{"PARTITION", "ROWS TO READ", "EVENT TIME"}};
+  for (const auto& [name, event_time, lag] : job.report.partitions) {
+    rows.push_back({std::string(name), to_string(lag),
+                    is_valid_event_time(event_time)
+                        ? format_duration(job.age_of(event_time)) + " behind"
+                        : ""});
+  }
+  if (rows.size() <= 1) {
+    return "";
+  }
+  return "\n" + table(rows, 1);
+}
+
+std::string describe_job(const ReceivedJob& job) {
+  const jobs::JobStatus& job_status = job.job_status;
+  const bool needs_worker =
+      job_status.state == jobs::JobState::kWaiting && job_status.error.empty();
+  const bool is_running = job_status.state == jobs::JobState::kRunning;
+  return escape_for_terminal(job.name) + ": " + enum_name(job_status.state) +
+         (job_status.worker.empty() ? "" : " on " + escape_for_terminal(job_status.worker)) +
+         ", attempt " + to_string(job_status.attempt) +
+         (job_status.failures == 0 ? ""
+                                   : ", failures in a row: " + to_string(job_status.failures)) +
+         "\n" + escape_lines(job_status.error) +
+         (needs_worker ? "no worker of its pool has a free slot; see 'quorate stream workers'\n"
+                       : "") +
+         describe_progress(job) +
+         (is_running ? describe_steps(job.report) + describe_partitions(job) : "");
+}
+
+}  // namespace
+
+ExitCode stream_status(CommandContext& context) {
+  return print_response(context,
+                        call_verb(context, jobs::Info{context.arguments().words[0]}, {"--pool"}),
+                        describe_job);
+}
+
+ExitCode stream_workers(CommandContext& context) {
+  return print_response(
+      context, call_verb(context, jobs::ListWorkers{}, {"--pool"}),
+      [](const jobs::WorkerPage& page) {
+        std::vector<std::vector<std::string>> rows = {{"NAME", "POOL", "JOBS", "SLOTS"}};
+        for (const jobs::WorkerPage::Summary& worker : page.workers) {
+          rows.push_back({std::string(worker.name), std::string(worker.pool),
+                          to_string(worker.jobs), to_string(worker.slots)});
+        }
+        return table(rows, 2);
+      });
+}
+
+}  // namespace quorate::cli

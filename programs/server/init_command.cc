@@ -1,0 +1,268 @@
+// SPDX-License-Identifier: Apache-2.0
+// quorate init: generates the certificates, secrets and configuration files of a new cluster.
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <cctype>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <iostream>
+#include <set>
+
+#include "programs/cli/arguments.h"
+#include "programs/cli/command_context.h"
+#include "programs/server/commands.h"
+#include "programs/system/files.h"
+#include "server/access/certificates.h"
+#include "server/access/secrets.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr std::string_view kInitHelp = R"(quorate init [FLAGS] HOST...
+
+Generates the certificates, the root token and the configuration files of a new
+cluster with one node on each HOST. TLS and access control are enabled. It
+connects to no machine, and prints only the Redis URL on standard output.
+
+  quorate init db1.example db2.example db3.example
+  quorate init db1,10.0.0.1 db2,10.0.0.2 db3,10.0.0.3 --hosts redis.example
+
+A HOST is the DNS name or IP address at which clients and other nodes reach a
+machine. Further names of that machine may follow after commas; its certificate
+is valid for all of them.
+
+  --dir DIR         the directory to create. Default: quorate-cluster
+  --hosts HOST,...  names that every certificate must also cover, such as the
+                    name of a load balancer
+
+Copy DIR/node-N to machine N, and run its script 'install' there as root. Keep
+DIR secret: ca.key signs certificates, and root.token has all rights.
+
+Exit codes: 0 done; 1 failed; 2 wrong command line.
+)";
+
+constexpr cli::FlagSpec kInitFlags[] = {{"--dir", "DIR", ""}, {"--hosts", "HOST,...", ""}};
+
+constexpr uint16_t kInitRespPort = 7001;
+constexpr uint16_t kInitHttpPort = 8001;
+constexpr uint16_t kInitRaftPort = 9001;
+constexpr size_t kRootTokenBytes = 32;
+
+// The paths and the user name must match deploy/systemd/quorate.service.
+constexpr std::string_view kInstallScript = R"sh(#!/bin/sh
+# Installs the files of this node in /etc/quorate, and starts the node. Run it as root.
+set -eu
+cd "$(dirname "$0")"
+if ! getent passwd quorate >/dev/null; then
+  echo "install: the user quorate does not exist; install the package quorate first" >&2
+  exit 1
+fi
+if [ -e /etc/quorate/quorate.conf ] && ! cmp -s quorate.conf /etc/quorate/quorate.conf; then
+  echo "install: /etc/quorate/quorate.conf exists and differs; nothing was changed" >&2
+  exit 1
+fi
+install -d -m 750 -g quorate /etc/quorate
+install -m 640 -g quorate -t /etc/quorate quorate.conf ca.pem node-*.pem node-*.key
+install -m 600 -o quorate -t /etc/quorate root.token
+systemctl enable --now quorate
+)sh";
+
+struct ClusterInitSpec {
+  // The names of each node's machine. The first one is advertised.
+  std::vector<std::vector<std::string>> machines;
+  std::vector<std::string> shared_hosts;
+  std::string directory;
+  std::string id = std::to_string(2 + std::stoull(hex(random_bytes(6)), nullptr, 16));
+  std::string root_token = hex(random_bytes(kRootTokenBytes));
+
+  [[nodiscard]] Address address(size_t index, uint16_t port) const {
+    return {machines[index].front(), port};
+  }
+};
+
+Status check_new_cluster(const ClusterInitSpec& cluster) {
+  const auto invalid = [](const std::string& text) { return Status(Code::kInvalidArgument, text); };
+  if (cluster.machines.empty()) {
+    return invalid("init needs the host of each node");
+  }
+  for (const std::string& host : cluster.shared_hosts) {
+    RETURN_IF_ERROR(check_host(host));
+  }
+  std::set<std::string> seen;
+  for (size_t index = 0; index < cluster.machines.size(); ++index) {
+    if (cluster.machines[index].empty()) {
+      return invalid("a host must not be empty");
+    }
+    for (const std::string& host : cluster.machines[index]) {
+      RETURN_IF_ERROR(check_host(host));
+    }
+    const Address address = cluster.address(index, kInitRaftPort);
+    if (address.host == "0.0.0.0" || address.host == "::" || address.host.starts_with('*')) {
+      return invalid("'" + address.host + "' is a wildcard, to which other nodes cannot connect");
+    }
+    if (address.is_loopback() != cluster.address(0, kInitRaftPort).is_loopback()) {
+      return invalid("either all nodes or none must have a loopback address, such as 127.0.0.1");
+    }
+    std::string host = address.host;
+    std::transform(host.begin(), host.end(), host.begin(), [](char c) { return std::tolower(c); });
+    if (!seen.insert(host).second) {
+      return invalid("'" + address.host + "' is given twice; each node needs its own host");
+    }
+  }
+  return Status::success();
+}
+
+std::string listener_section(std::string_view name, const Address& advertised) {
+  const char* const wildcard = advertised.host.find(':') == std::string::npos ? "0.0.0.0" : "::";
+  const Address listen = advertised.is_loopback() ? advertised : Address{wildcard, advertised.port};
+  return "\n[" + std::string(name) + "]\nlisten = \"" + listen.text() + "\"\nadvertise = \"" +
+         advertised.text() + "\"\n";
+}
+
+std::string config_of_node(const ClusterInitSpec& cluster, size_t index) {
+  std::string text =
+      "# Generated by 'quorate init'. 'quorate config keys' lists all settings.\n"
+      "node = " +
+      std::to_string(index + 1) +
+      "\ndata = \"/var/lib/quorate\"\n"
+      "# zone = \"eu-1a\"     # set it if the machines are in several zones\n"
+      "# processes = 4      # the number of cores to use\n";
+  text += listener_section("http", cluster.address(index, kInitHttpPort));
+  text += listener_section("resp", cluster.address(index, kInitRespPort));
+  text += listener_section("raft", cluster.address(index, kInitRaftPort));
+  text += "\n[cluster]\nid = " + cluster.id + "\nnodes = [";
+  for (size_t other = 0; other < cluster.machines.size(); ++other) {
+    text += (other == 0 ? "\"" : ",\n         \"") + std::to_string(other + 1) + "=" +
+            cluster.address(other, kInitRaftPort).text() +
+            ",http=" + cluster.address(other, kInitHttpPort).text() + "\"";
+  }
+  return text +
+         "]\n\n[tls]\ndirectory = \"/etc/quorate\"\n"
+         "\n[access]\ncontrol = true\nroot_token_file = \"/etc/quorate/root.token\"\n"
+         "\n[consensus]\npreset = \"production\"\n";
+}
+
+Status make_private_directory(const std::string& path) {
+  if (::mkdir(path.c_str(), 0700) == 0) {
+    return Status::success();
+  }
+  const char* const reason = errno == EEXIST ? "it exists; choose another with --dir" : nullptr;
+  return {Code::kUnavailable,
+          "cannot create the directory " + path + ": " + (reason ? reason : std::strerror(errno))};
+}
+
+Status write_node_files(const ClusterInitSpec& cluster, size_t index) {
+  const std::string name = "node-" + std::to_string(index + 1);
+  const std::string folder = cluster.directory + "/" + name;
+  RETURN_IF_ERROR(make_private_directory(folder));
+  std::vector<std::string> hosts = cluster.machines[index];
+  hosts.insert(hosts.end(), cluster.shared_hosts.begin(), cluster.shared_hosts.end());
+  RETURN_IF_ERROR(make_certificate(cluster.directory, {name + "/" + name, name, hosts, true}));
+  const Result<std::string> authority = system::read_file(cluster.directory + "/ca.pem");
+  RETURN_IF_ERROR(authority);
+  RETURN_IF_ERROR(write_new_file(folder + "/ca.pem", *authority, 0644));
+  RETURN_IF_ERROR(write_new_file(folder + "/root.token", cluster.root_token + "\n", 0600));
+  RETURN_IF_ERROR(write_new_file(folder + "/quorate.conf", config_of_node(cluster, index), 0644));
+  return write_new_file(folder + "/install", kInstallScript, 0755);
+}
+
+std::string quoted_for_shell(std::string_view word) {
+  std::string text = "'";
+  for (const char c : word) {
+    if (c == '\'') {
+      text += "'\\''";
+    } else {
+      text += c;
+    }
+  }
+  return text + "'";
+}
+
+// Returns the contents of client.env: the environment variables with which the command line reaches
+// the cluster from any working directory.
+std::string client_variables(const ClusterInitSpec& cluster) {
+  std::string nodes;
+  for (size_t index = 0; index < cluster.machines.size(); ++index) {
+    if (index != 0) {
+      nodes += ",";
+    }
+    nodes += cluster.address(index, kInitHttpPort).text();
+  }
+  std::error_code error;
+  const std::filesystem::path directory = std::filesystem::absolute(cluster.directory, error);
+  return "export QUORATE_NODES=" + quoted_for_shell(nodes) +
+         "\nexport QUORATE_TLS_AUTHORITY=" + quoted_for_shell((directory / "ca.pem").string()) +
+         "\nexport QUORATE_TOKEN=" + cluster.root_token + "\n";
+}
+
+Status write_cluster_files(const ClusterInitSpec& cluster) {
+  RETURN_IF_ERROR(ensure_authority(cluster.directory));
+  for (size_t index = 0; index < cluster.machines.size(); ++index) {
+    RETURN_IF_ERROR(write_node_files(cluster, index));
+  }
+  RETURN_IF_ERROR(
+      write_new_file(cluster.directory + "/root.token", cluster.root_token + "\n", 0600));
+  return write_new_file(cluster.directory + "/client.env", client_variables(cluster), 0600);
+}
+
+void print_next_steps(const ClusterInitSpec& cluster) {
+  if (cluster.machines.size() < 3) {
+    std::cerr
+        << "Warning: with fewer than three nodes, the loss of one stops the cluster. Separate "
+           "the hosts of different nodes by spaces, not by commas.\n";
+  }
+  std::cerr << "Copy each folder to its machine, and run its script 'install' there as root:\n";
+  for (size_t index = 0; index < cluster.machines.size(); ++index) {
+    std::cerr << "  " << cluster.directory << "/node-" << index + 1 << "  to  "
+              << cluster.machines[index].front() << "\n";
+  }
+  if (!cluster.shared_hosts.empty()) {
+    std::cerr << "When your load balancer is running, use its name as the host in the URL below.\n";
+  }
+  std::cerr << "To use the command line, run: . " << cluster.directory << "/client.env\n"
+            << "Redis clients must trust " << cluster.directory << "/ca.pem.\n"
+            << "This URL contains the root token, which has all rights:\n";
+  std::cout << "rediss://default:" << cluster.root_token << "@"
+            << cluster.address(0, kInitRespPort).text() << "\n";
+}
+
+}  // namespace
+
+int init_main(const Words& words) {
+  const bool wants_help =
+      std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
+        return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
+      });
+  if (words.empty() || wants_help) {
+    (wants_help ? std::cout : std::cerr) << kInitHelp;
+    return wants_help ? 0 : kExitUsage;
+  }
+  const Result<cli::Arguments> arguments = cli::parse_arguments(words, kInitFlags, {});
+  if (!arguments.ok()) {
+    return report_usage_error("init", arguments.status().message());
+  }
+  ClusterInitSpec cluster;
+  cluster.directory = arguments->value("--dir").value_or("quorate-cluster");
+  cluster.shared_hosts = cli::split_nodes(arguments->value("--hosts").value_or(""));
+  for (const std::string& word : arguments->words) {
+    cluster.machines.push_back(cli::split_nodes(word));
+  }
+  if (const Status status = check_new_cluster(cluster); !status.ok()) {
+    return report_usage_error("init", status.message());
+  }
+  if (const Status status = make_private_directory(cluster.directory); !status.ok()) {
+    return report_failure(status);
+  }
+  if (const Status status = write_cluster_files(cluster); !status.ok()) {
+    // Remove the directory that this command has created, because it would block the next attempt.
+    std::error_code ignored;
+    std::filesystem::remove_all(cluster.directory, ignored);
+    return report_failure(status);
+  }
+  print_next_steps(cluster);
+  return 0;
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+// ClientHandle: a connection to a Kafka cluster. Only this folder uses librdkafka, which takes care
+// of leader discovery, reconnecting and prefetching.
+#pragma once
+
+#include <librdkafka/rdkafka.h>
+
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "programs/stream/engine/kernel/engine.h"
+
+namespace quorate::stream::kafka {
+
+template <auto kDestroy>
+struct HandleDeleter {
+  template <class T>
+  void operator()(T* object) const {
+    kDestroy(object);
+  }
+};
+using ClientHandle = std::unique_ptr<rd_kafka_t, HandleDeleter<rd_kafka_destroy>>;
+using TopicHandle = std::unique_ptr<rd_kafka_topic_t, HandleDeleter<rd_kafka_topic_destroy>>;
+using QueueHandle = std::unique_ptr<rd_kafka_queue_t, HandleDeleter<rd_kafka_queue_destroy>>;
+using ErrorHandle = std::unique_ptr<rd_kafka_error_t, HandleDeleter<rd_kafka_error_destroy>>;
+using PartitionListHandle = std::unique_ptr<rd_kafka_topic_partition_list_t,
+                                            HandleDeleter<rd_kafka_topic_partition_list_destroy>>;
+
+// The timeout of calls that wait for a broker.
+inline constexpr int kTimeoutMillis = 30'000;
+
+// connect() creates a client. The argument `settings` has the librdkafka properties that the job's
+// guarantees depend on. The user can add properties in the environment variable
+// QUORATE_KAFKA_SETTINGS and in the table option `settings`; the option overrides the variable.
+// connect() fails if a user's property conflicts with the argument. A producer calls `on_delivery`
+// from rd_kafka_poll() with each delivery report.
+using Settings = std::vector<std::pair<std::string, std::string>>;
+using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
+[[nodiscard]] Result<ClientHandle> connect(const kernel::ConnectorTable& table,
+                                           rd_kafka_type_t type, const Settings& settings,
+                                           OnDelivery on_delivery = nullptr);
+
+// Returns the settings of QUORATE_KAFKA_SETTINGS, followed by those of the option `settings`.
+[[nodiscard]] Result<Settings> user_settings(const kernel::ConnectorTable& table);
+
+[[nodiscard]] std::string topic_of(const kernel::ConnectorTable& table);
+
+// Converts an error of librdkafka. The code is kInvalidArgument if the error is permanent, kTimeout
+// if the topic is not known yet, and otherwise kUnavailable, for which an immediate retry may help.
+[[nodiscard]] Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,
+                                 std::string_view text);
+
+}  // namespace quorate::stream::kafka

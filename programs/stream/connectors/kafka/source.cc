@@ -1,0 +1,534 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/kafka/source.h"
+
+#include <algorithm>
+#include <chrono>
+#include <future>
+#include <iostream>
+#include <map>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/decoder.h"
+#include "programs/stream/connectors/kafka/client.h"
+#include "programs/stream/connectors/options.h"
+
+namespace quorate::stream::kafka {
+namespace {
+
+using kernel::Time;
+using Clock = std::chrono::steady_clock;
+
+// The maximum wait for a message in read(). The wait blocks the job's thread, so it must be short,
+// or an idle topic would delay checkpoints.
+constexpr int kWaitMillis = 20;
+// The timeout for requests that block the job's thread.
+constexpr int kAnswerMillis = 200;
+// The timeout of the background request that checks whether a broker is reachable. Its response
+// queues behind a fetch request, which a broker holds for half a second if it has no messages.
+constexpr int kSlowAnswerMillis = 2'000;
+constexpr auto kDiscoveryInterval = std::chrono::seconds(30);
+constexpr auto kMissingTopicInterval = std::chrono::milliseconds(500);
+constexpr auto kAskInterval = std::chrono::milliseconds(500);
+constexpr uint32_t kIdleSeconds = 5;
+constexpr int64_t kNever = -1;
+
+// A batch of messages from librdkafka, which are released on destruction.
+class MessageBatch {
+ public:
+  MessageBatch() : messages_(kernel::kBatchRowsMax) {}
+  MessageBatch(const MessageBatch&) = delete;
+  MessageBatch& operator=(const MessageBatch&) = delete;
+  ~MessageBatch() {
+    for (const rd_kafka_message_t* message : messages()) {
+      rd_kafka_message_destroy(const_cast<rd_kafka_message_t*>(message));
+    }
+  }
+
+  // Waits for the first message, and then takes those that are already available.
+  void read(rd_kafka_queue_t* queue) {
+    rd_kafka_message_t* const first = rd_kafka_consume_queue(queue, kWaitMillis);
+    if (first == nullptr) {
+      return;
+    }
+    messages_[count_++] = first;
+    const ssize_t fetched =
+        rd_kafka_consume_batch_queue(queue, 0, messages_.data() + 1, messages_.size() - 1);
+    count_ += static_cast<size_t>(std::max<ssize_t>(fetched, 0));
+  }
+  [[nodiscard]] std::span<const rd_kafka_message_t* const> messages() const {
+    return {messages_.data(), count_};
+  }
+
+ private:
+  std::vector<rd_kafka_message_t*> messages_;
+  size_t count_ = 0;
+};
+
+MessageMetadata metadata_of(const rd_kafka_message_t& source) {
+  const auto view = [](const void* bytes, size_t size) {
+    return bytes == nullptr
+               ? std::nullopt
+               : std::optional(std::string_view(static_cast<const char*>(bytes), size));
+  };
+  MessageMetadata message{.key = view(source.key, source.key_len),
+                          .partition = source.partition,
+                          .offset = source.offset};
+  const int64_t millis = rd_kafka_message_timestamp(&source, nullptr);
+  if (millis >= 0 && millis < kernel::kEndOfTime / 1'000) {
+    message.time = millis * 1'000;
+  }
+  rd_kafka_headers_t* headers = nullptr;
+  if (rd_kafka_message_headers(&source, &headers) == RD_KAFKA_RESP_ERR_NO_ERROR) {
+    const char* name = nullptr;
+    const void* value = nullptr;
+    size_t size = 0;
+    for (size_t i = 0; rd_kafka_header_get_all(headers, i, &name, &value, &size) == 0; ++i) {
+      message.headers[name] = view(value, size);
+    }
+  }
+  return message;
+}
+
+struct PartitionProgress {
+  int64_t next = RD_KAFKA_OFFSET_BEGINNING;     // the offset of the next message
+  int64_t stop_offset = kNever;                 // the offset at which reading stops
+  Time time = kernel::kBeginOfTime;             // the latest watermark
+  bool is_at_end = false;                       // the reader has caught up with the partition
+  Clock::time_point idle_since = Clock::now();  // when the idle timeout last started
+
+  [[nodiscard]] bool is_finished() const { return stop_offset != kNever && next >= stop_offset; }
+};
+
+class KafkaSource final : public Source {
+ public:
+  KafkaSource(kernel::Engine& engine, kernel::ConnectorTable table, ClientHandle client)
+      : engine_(engine),
+        table_(std::move(table)),
+        client_(std::move(client)),
+        topic_(rd_kafka_topic_new(client_.get(), topic_of(table_).c_str(), nullptr)),
+        queue_(rd_kafka_queue_new(client_.get())) {}
+  ~KafkaSource() override {
+    for (const auto& [id, partition] : partitions_) {
+      if (decoder_) {
+        (void)rd_kafka_consume_stop(topic_.get(), id);
+      }
+    }
+  }
+
+  Status open() {
+    uint32_t idle_seconds = kIdleSeconds;
+    if (const std::string text = option(table_, "idle");
+        !text.empty() && !parse_whole_number(text, idle_seconds)) {
+      return Status(Code::kInvalidArgument,
+                    "table " + table_.name + ": the option 'idle' must be a number of seconds");
+    }
+    idle_timeout_ = std::chrono::seconds(idle_seconds);
+    is_bounded_ = option(table_, "stop") == "latest";
+    const Status found = discover_partitions(kTimeoutMillis, option(table_, "start") == "latest");
+    // A producer may create the topic later. Its partitions are then read from the beginning.
+    if (is_topic_missing_ && !is_bounded_) {
+      std::cerr << "quorate stream: waiting for the topic " + topic_of(table_) +
+                       ", which does not exist yet\n";
+      return Status::success();
+    }
+    return found;
+  }
+
+  Result<bool> read(const kernel::BatchVisitor& visit) override {
+    RETURN_IF_ERROR(start());
+    if (Clock::now() >= next_discovery_at_) {
+      // Transient errors are ignored, since discovery runs again later.
+      const Status found = discover_partitions(kAnswerMillis, false);
+      if (found.code() == Code::kInvalidArgument) {
+        return found;
+      }
+    }
+    probe_brokers();
+    // The source ends only if it has stop offsets. Otherwise more messages or partitions may come.
+    if (is_bounded_ && std::all_of(partitions_.begin(), partitions_.end(),
+                                   [](const auto& entry) { return entry.second.is_finished(); })) {
+      return false;
+    }
+    MessageBatch messages;
+    messages.read(queue_.get());
+    for (auto rest = messages.messages(); !rest.empty();) {
+      const auto consumed = consume_messages(rest, visit);
+      RETURN_IF_ERROR(consumed);
+      rest = rest.subspan(*consumed);
+    }
+    return true;
+  }
+
+  bool assign(const ReaderAssignment& assignment) override {
+    assignment_ = assignment;
+    std::erase_if(partitions_, [this](const auto& entry) { return !is_assigned(entry.first); });
+    return true;
+  }
+
+  // Before the first read(), the source always reports ready, because only read() starts fetching.
+  bool is_ready() const override { return !decoder_ || rd_kafka_queue_length(queue_.get()) > 0; }
+  bool is_idle() const override {
+    return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& entry) {
+      return !entry.second.is_finished() && !is_partition_idle(entry.second);
+    });
+  }
+  std::chrono::seconds idle_timeout() const override {
+    return partitions_.empty() ? std::chrono::seconds(0) : idle_timeout_;
+  }
+  uint64_t lag() const override {
+    uint64_t lag = 0;
+    for (const auto& [id, partition] : partitions_) {
+      lag += lag_of(id, partition);
+    }
+    return lag;
+  }
+  std::vector<PartitionWatermark> partitions() const override {
+    std::vector<PartitionWatermark> active;
+    if (is_topic_missing_) {
+      active.push_back({"waits until the topic " + topic_of(table_) + " exists"});
+    }
+    for (const auto& [id, partition] : partitions_) {
+      if (!partition.is_finished() && !is_partition_idle(partition)) {
+        active.push_back({std::to_string(id), partition.time, lag_of(id, partition)});
+      }
+    }
+    return active;
+  }
+  std::vector<std::string> missing_columns() const override {
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->missing_columns();
+  }
+  std::vector<SkippedLine> take_skipped() override {
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->take_skipped();
+  }
+  uint64_t skipped() const override {
+    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  }
+
+  // Returns the lowest watermark of all partitions, ignoring idle ones. If all are idle, it returns
+  // the highest.
+  Time limit() const override {
+    Time limit = kernel::kEndOfTime;
+    Time latest = kernel::kBeginOfTime;
+    for (const auto& [id, partition] : partitions_) {
+      latest = std::max(latest, partition.time);
+      if (!partition.is_finished() && !is_partition_idle(partition)) {
+        limit = std::min(limit, partition.time);
+      }
+    }
+    return limit == kernel::kEndOfTime ? latest : limit;
+  }
+
+  Result<std::string> position() const override {
+    std::string bytes;
+    Writer writer(bytes);
+    writer.varint(skipped());
+    writer.varint(partitions_.size());
+    for (const auto& [id, partition] : partitions_) {
+      writer.varint(static_cast<uint64_t>(id));
+      writer.u64(static_cast<uint64_t>(partition.next));
+      writer.u64(static_cast<uint64_t>(partition.stop_offset));
+      writer.u64(static_cast<uint64_t>(partition.time));
+    }
+    return bytes;
+  }
+
+  // Continues from the offsets that a checkpoint has saved in `position`. A partition without a
+  // saved offset is new, and is read from the beginning.
+  Status resume(std::string_view position) override {
+    if (!std::exchange(is_resumed_, true)) {
+      for (auto& [id, partition] : partitions_) {
+        partition.next = RD_KAFKA_OFFSET_BEGINNING;
+      }
+    }
+    Reader reader(position);
+    const uint64_t skipped = reader.varint();
+    // `skipped` counts the malformed messages that the job has ignored. All reader threads get all
+    // saved positions, so only thread 0 restores the count, or it would be multiplied.
+    if (assignment_.index == 0) {
+      restored_skipped_ += skipped;
+    }
+    for (size_t left = reader.count(25); left > 0; --left) {
+      const auto id = static_cast<int32_t>(reader.varint());
+      PartitionProgress partition;
+      partition.next = static_cast<int64_t>(reader.u64());
+      partition.stop_offset = static_cast<int64_t>(reader.u64());
+      partition.time = static_cast<Time>(reader.u64());
+      if (is_assigned(id)) {
+        partitions_.insert_or_assign(id, partition);
+      }
+    }
+    if (!reader.done()) {
+      return Status(Code::kCorrupted, "the position in topic " + topic_of(table_) + " is damaged");
+    }
+    return Status::success();
+  }
+
+ private:
+  [[nodiscard]] bool is_assigned(int32_t partition) const {
+    return assignment_.owns(static_cast<uint64_t>(partition));
+  }
+  // Returns the number of unread messages in a partition. It uses the end offset that the broker
+  // reported with the last fetch, and so makes no request.
+  [[nodiscard]] uint64_t lag_of(int32_t id, const PartitionProgress& partition) const {
+    int64_t first = 0;
+    int64_t end = 0;
+    const bool is_known =
+        rd_kafka_get_watermark_offsets(client_.get(), topic_of(table_).c_str(), id, &first, &end) ==
+        RD_KAFKA_RESP_ERR_NO_ERROR;
+    if (!is_known || partition.next < 0 || end <= partition.next) {
+      return 0;
+    }
+    return static_cast<uint64_t>(end - partition.next);
+  }
+  // Returns true if the partition is idle, and so should no longer hold back the watermark. A
+  // partition is idle if no message has arrived for the duration idle_timeout_ although the brokers
+  // were reachable.
+  [[nodiscard]] bool is_partition_idle(const PartitionProgress& partition) const {
+    return partition.is_at_end &&
+           probe_succeeded_at_ - std::max(partition.idle_since, probe_failed_at_) > idle_timeout_;
+  }
+
+  // Creates the decoder and starts fetching. This is postponed until the first read(), because the
+  // columns to decode are known only after all queries have been planned.
+  Status start() {
+    if (decoder_) {
+      return Status::success();
+    }
+    auto decoder = RowDecoder::make(engine_, table_, "");
+    RETURN_IF_ERROR(decoder);
+    decoder_ = std::move(*decoder);
+    for (const auto& [id, partition] : partitions_) {
+      RETURN_IF_ERROR(start_consuming(id, partition));
+    }
+    return Status::success();
+  }
+
+  Status start_consuming(int32_t id, const PartitionProgress& partition) {
+    if (rd_kafka_consume_start_queue(topic_.get(), id, partition.next, queue_.get()) != 0) {
+      return last_failure();
+    }
+    return Status::success();
+  }
+
+  Status last_failure() const {
+    const rd_kafka_resp_err_t error = rd_kafka_last_error();
+    return kafka_error(table_, error, rd_kafka_err2str(error));
+  }
+
+  // Asks the brokers for the topic's partitions and adds the new ones. This is repeated
+  // periodically, because a topic may get more partitions at any time.
+  Status discover_partitions(int timeout, bool from_end) {
+    next_discovery_at_ = Clock::now() + kMissingTopicInterval;
+    const rd_kafka_metadata_t* found = nullptr;
+    rd_kafka_resp_err_t error = rd_kafka_metadata(client_.get(), 0, topic_.get(), &found, timeout);
+    if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      if (!is_topic_missing_) {
+        next_discovery_at_ += kDiscoveryInterval;
+      }
+      return kafka_error(table_, error,
+                         "no broker of " + option(table_, "brokers") + " responds (" +
+                             rd_kafka_err2str(error) + ")");
+    }
+    const std::unique_ptr<const rd_kafka_metadata_t, HandleDeleter<rd_kafka_metadata_destroy>>
+        metadata(found);
+    const rd_kafka_metadata_topic_t& topic = metadata->topics[0];
+    if (topic.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      is_topic_missing_ = is_topic_missing_ || topic.err == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
+      return kafka_error(table_, topic.err, rd_kafka_err2str(topic.err));
+    }
+    is_topic_missing_ = false;
+    next_discovery_at_ += kDiscoveryInterval;
+    for (int i = 0; i < topic.partition_cnt; ++i) {
+      const int32_t id = topic.partitions[i].id;
+      if (partitions_.contains(id) || !is_assigned(id) || (decoder_ && is_bounded_)) {
+        continue;
+      }
+      PartitionProgress partition;
+      if (decoder_) {
+        RETURN_IF_ERROR(start_consuming(id, partition));
+      } else {
+        RETURN_IF_ERROR(init_offsets(id, partition, from_end));
+      }
+      partitions_.emplace(id, partition);
+    }
+    return Status::success();
+  }
+
+  // Sets the start and stop offsets of a partition that is not in any checkpoint.
+  Status init_offsets(int32_t id, PartitionProgress& partition, bool from_end) const {
+    const auto first = query_offset(id, RD_KAFKA_OFFSET_BEGINNING, kTimeoutMillis);
+    RETURN_IF_ERROR(first);
+    const auto end = query_offset(id, RD_KAFKA_OFFSET_END, kTimeoutMillis);
+    RETURN_IF_ERROR(end);
+    partition.next = from_end ? *end : *first;
+    partition.stop_offset = is_bounded_ ? *end : kNever;
+    return Status::success();
+  }
+
+  // Asks the partition's leader for an offset. rd_kafka_query_watermark_offsets() would do the
+  // same, but it has been seen to block for minutes despite its timeout if that broker is down.
+  Result<int64_t> query_offset(int32_t id, int64_t logical_offset, int timeout) const {
+    const PartitionListHandle request(rd_kafka_topic_partition_list_new(1));
+    rd_kafka_topic_partition_list_add(request.get(), topic_of(table_).c_str(), id)->offset =
+        logical_offset;
+    rd_kafka_resp_err_t error = rd_kafka_offsets_for_times(client_.get(), request.get(), timeout);
+    const rd_kafka_topic_partition_t& found = request->elems[0];
+    if (error == RD_KAFKA_RESP_ERR_NO_ERROR) {
+      error = found.err;
+    }
+    if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      return kafka_error(table_, error, rd_kafka_err2str(error));
+    }
+    return found.offset;
+  }
+
+  // Checks whether the brokers are reachable, to distinguish an idle partition from an outage.
+  // During an outage, the watermark must not advance, because messages are only delayed. A
+  // background thread probes one partition at a time.
+  void probe_brokers() {
+    const Clock::time_point now = Clock::now();
+    if (probe_result_.valid() &&
+        probe_result_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
+      if (probe_result_.get()) {
+        probe_succeeded_at_ = probe_sent_at_;
+      } else {
+        probe_failed_at_ = now;
+      }
+    }
+    // The check only serves to keep an idle partition from holding back the watermark of the
+    // others. A topic with a single partition does not need it.
+    const bool is_alone = assignment_.count == 1 && partitions_.size() == 1;
+    if (partitions_.empty() || is_alone || probe_result_.valid() ||
+        now < probe_sent_at_ + kAskInterval) {
+      return;
+    }
+    probe_sent_at_ = now;
+    auto probed = partitions_.upper_bound(last_probed_partition_);
+    if (probed == partitions_.end()) {
+      probed = partitions_.begin();
+    }
+    last_probed_partition_ = probed->first;
+    probe_result_ = std::async(std::launch::async, [this, id = last_probed_partition_] {
+      return query_offset(id, RD_KAFKA_OFFSET_END, kSlowAnswerMillis).ok();
+    });
+  }
+
+  // Decodes the leading run of consecutive messages from one partition. Returns how many messages
+  // it consumed.
+  Result<size_t> consume_messages(std::span<const rd_kafka_message_t* const> messages,
+                                  const kernel::BatchVisitor& visit) {
+    const rd_kafka_message_t& first = *messages.front();
+    PartitionProgress& partition = partitions_.at(first.partition);
+    if (first.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      RETURN_IF_ERROR(on_error(first, partition));
+      return 1;
+    }
+    lines_.clear();
+    messages_.clear();
+    for (const rd_kafka_message_t* message : messages) {
+      const bool is_consecutive =
+          message->err == RD_KAFKA_RESP_ERR_NO_ERROR && message->partition == first.partition &&
+          message->offset == first.offset + static_cast<int64_t>(lines_.size());
+      if (!is_consecutive || (message->len == 0 && !table_.is_changelog) ||
+          partition.is_finished()) {
+        break;
+      }
+      lines_.emplace_back(static_cast<const char*>(message->payload), message->len);
+      if (decoder_->needs_metadata()) {
+        messages_.push_back(metadata_of(*message));
+      }
+      partition.next = message->offset + 1;
+    }
+    // After a pause of the whole topic, the other partitions are about to get messages too. If they
+    // stayed idle, the first one would advance the watermark alone, and make their rows late.
+    if (is_partition_idle(partition) && is_idle()) {
+      for (auto& [id, other] : partitions_) {
+        other.idle_since = Clock::now();
+      }
+    }
+    partition.idle_since = Clock::now();
+    partition.is_at_end = false;
+    // Skip the first message if it yields no row. That happens past the stop offset, and for a
+    // tombstone in a table that is not a changelog.
+    if (lines_.empty()) {
+      partition.next = std::max(partition.next, first.offset + 1);
+      return 1;
+    }
+    RETURN_IF_ERROR(decoder_->push(
+        lines_, topic_of(table_) + "[" + std::to_string(first.partition) + "]",
+        static_cast<uint64_t>(first.offset),
+        [&](kernel::Batch& rows) {
+          for (const Time time : rows.times(table_.columns.size())) {
+            partition.time = std::max(partition.time, time);
+          }
+          return visit(rows);
+        },
+        messages_));
+    return lines_.size();
+  }
+
+  Status on_error(const rd_kafka_message_t& message, PartitionProgress& partition) const {
+    switch (message.err) {
+      case RD_KAFKA_RESP_ERR__PARTITION_EOF:
+        // Advance to the end offset, past any transaction markers that follow the last message.
+        partition.next = std::max(partition.next, message.offset);
+        partition.is_at_end = true;
+        return Status::success();
+      case RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET:
+      case RD_KAFKA_RESP_ERR_OFFSET_OUT_OF_RANGE:
+        return {Code::kNotFound, "table " + table_.name + ": the broker has deleted messages of " +
+                                     topic_of(table_) + "[" + std::to_string(message.partition) +
+                                     "] that were not read yet, from offset " +
+                                     std::to_string(partition.next) + " on"};
+      default: return kafka_error(table_, message.err, rd_kafka_message_errstr(&message));
+    }
+  }
+
+  kernel::Engine& engine_;
+  const kernel::ConnectorTable table_;
+  const ClientHandle client_;
+  const TopicHandle topic_;
+  const QueueHandle queue_;  // receives the messages of all partitions
+  ReaderAssignment assignment_;
+  bool is_resumed_ = false;
+  std::map<int32_t, PartitionProgress> partitions_;
+  std::unique_ptr<RowDecoder> decoder_;  // null until the first read()
+  std::vector<std::string_view> lines_;
+  std::vector<MessageMetadata> messages_;  // metadata for lines_
+  std::chrono::seconds idle_timeout_ = {};
+  bool is_bounded_ = false;
+  bool is_topic_missing_ = false;        // the brokers do not know the topic
+  Clock::time_point next_discovery_at_;  // when to look for new partitions
+  int32_t last_probed_partition_ = -1;
+  Clock::time_point probe_sent_at_;                   // when the last probe was sent
+  Clock::time_point probe_succeeded_at_;              // when the last successful probe was sent
+  Clock::time_point probe_failed_at_ = Clock::now();  // when a probe last failed
+  uint64_t restored_skipped_ = 0;                     // lines skipped before the restart
+  std::future<bool> probe_result_;  // declared last, because its thread uses the other members
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
+                                            const kernel::ConnectorTable& table) {
+  auto client = connect(table, RD_KAFKA_CONSUMER,
+                        {{"enable.partition.eof", "true"},
+                         {"auto.offset.reset", "error"},
+                         {"isolation.level", "read_committed"}});
+  RETURN_IF_ERROR(client);
+  auto source = std::make_unique<KafkaSource>(engine, table, std::move(*client));
+  RETURN_IF_ERROR(source->open());
+  return std::unique_ptr<Source>(std::move(source));
+}
+
+}  // namespace quorate::stream::kafka

@@ -1,0 +1,292 @@
+// SPDX-License-Identifier: Apache-2.0
+// Checkpoint names, checkpoint files, and the store that keeps them in a local directory.
+#include "programs/stream/engine/checkpoint_storage.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+#include <map>
+#include <sstream>
+#include <vector>
+
+#include "base/codec.h"
+#include "base/crc.h"
+#include "base/text.h"
+#include "programs/stream/connectors/options.h"
+
+namespace quorate::stream {
+namespace {
+
+constexpr std::string_view kOneMachine = "checkpoint";
+constexpr std::string_view kPart = "-part";
+
+// Returns true if `file` is needed to restore the checkpoint `checkpoint`. An incremental
+// checkpoint builds on all files since the last full checkpoint, whose number is by.first. The
+// names of those files end in "-part" (see CheckpointName).
+bool is_needed(const CheckpointName& file, const CheckpointName& checkpoint) {
+  const bool is_between = checkpoint.first <= file.number && file.number < checkpoint.number;
+  // A compaction merges incremental files into one full file (first == 0), which gets the same
+  // number as the last incremental file. Of two files with the number by.first, only the full file
+  // is needed.
+  const bool is_in_chain = file.number != checkpoint.first || file.first == 0;
+  return file == checkpoint ||
+         (file.is_incremental && checkpoint.first != 0 && is_between && is_in_chain);
+}
+
+}  // namespace
+
+std::string CheckpointName::text() const {
+  return (attempt == 0 ? std::string(kOneMachine) : std::to_string(attempt)) + "-" +
+         std::to_string(number) + (first == 0 ? "" : "-" + std::to_string(first)) +
+         (is_incremental ? std::string(kPart) : "");
+}
+
+std::optional<CheckpointName> CheckpointName::parse(std::string_view text) {
+  CheckpointName name;
+  if (text.ends_with(kPart)) {
+    name.is_incremental = true;
+    text.remove_suffix(kPart.size());
+  }
+  uint64_t* const numbers[] = {&name.attempt, &name.number, &name.first};
+  size_t count = 0;
+  while (count < std::size(numbers)) {
+    const std::string_view word = text.substr(0, text.find('-'));
+    if (!(count == 0 && word == kOneMachine) && !parse_whole_number(word, *numbers[count])) {
+      return std::nullopt;
+    }
+    ++count;
+    if (word.size() == text.size()) {
+      if (count < 2) {
+        return std::nullopt;
+      }
+      return name;
+    }
+    text.remove_prefix(word.size() + 1);
+  }
+  return std::nullopt;
+}
+
+std::vector<std::string> obsolete_files(const std::vector<std::string>& files,
+                                        const std::vector<std::string>& kept, uint64_t attempt) {
+  std::vector<CheckpointName> live_checkpoints;
+  for (const std::string& text : kept) {
+    if (const auto name = CheckpointName::parse(text)) {
+      live_checkpoints.push_back(*name);
+    }
+  }
+  std::vector<std::string> obsolete;
+  for (const std::string& text : files) {
+    const bool is_temp = text.ends_with(kDraft);
+    const auto name = CheckpointName::parse(
+        std::string_view(text).substr(0, text.size() - (is_temp ? kDraft.size() : 0)));
+    const auto needs_file = [&](const CheckpointName& checkpoint) {
+      return is_needed(*name, checkpoint);
+    };
+    if (!name || name->attempt > attempt) {
+      continue;
+    }
+    // A draft is a file that was not completely written. Drafts of earlier attempts of the job will
+    // never be finished and can be deleted, but the current attempt may still be writing its draft.
+    if (is_temp ? name->attempt < attempt
+                : std::none_of(live_checkpoints.begin(), live_checkpoints.end(), needs_file)) {
+      obsolete.push_back(text);
+    }
+  }
+  return obsolete;
+}
+
+namespace {
+
+Status storage_error(const std::string& path) {
+  return Status(Code::kUnavailable, path + ": " + std::strerror(errno));
+}
+
+Status write_to_file(int descriptor, const std::string& path, std::string_view bytes) {
+  while (!bytes.empty()) {
+    const ssize_t done = ::write(descriptor, bytes.data(), bytes.size());
+    if (done < 0 && errno != EINTR) {
+      return storage_error(path);
+    }
+    bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(done, 0)));
+  }
+  return Status::success();
+}
+
+std::string checksum_of(std::string_view bytes) {
+  std::string checksum;
+  Writer(checksum).u32(crc32c(bytes));
+  return checksum;
+}
+
+// Writes `begin` followed by `rest`, then syncs and closes the descriptor.
+Status write_and_close(int descriptor, const std::string& path, std::string_view begin,
+                       std::string_view rest) {
+  Status status = write_to_file(descriptor, path, begin);
+  if (status.ok()) {
+    status = write_to_file(descriptor, path, rest);
+  }
+  if (status.ok() && ::fsync(descriptor) != 0) {
+    status = storage_error(path);
+  }
+  ::close(descriptor);
+  return status;
+}
+
+}  // namespace
+
+std::string framed_checkpoint(std::string_view bytes) {
+  std::string framed = checksum_of(bytes);
+  framed.reserve(framed.size() + bytes.size());
+  framed.append(bytes);
+  return framed;
+}
+
+Result<std::string> unframed_checkpoint(std::string_view framed, const std::string& name) {
+  Reader reader(framed);
+  const uint32_t checksum = reader.u32();
+  const std::string_view rest = reader.rest();
+  if (!reader.ok() || checksum != crc32c(rest)) {
+    return Status(Code::kCorrupted, name + " is damaged");
+  }
+  return std::string(rest);
+}
+
+Status write_checkpoint_file(const std::string& path, std::string_view bytes) {
+  const std::string temp_path = path + std::string(kDraft);
+  const int file = ::open(temp_path.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0666);
+  if (file < 0) {
+    return storage_error(temp_path);
+  }
+  RETURN_IF_ERROR(write_and_close(file, temp_path, checksum_of(bytes), bytes));
+  if (::rename(temp_path.c_str(), path.c_str()) != 0) {
+    return storage_error(path);
+  }
+  // Sync the directory too, so that the rename is durable.
+  const std::string folder = std::filesystem::path(path).parent_path();
+  const int directory = ::open(folder.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+  if (directory < 0) {
+    return storage_error(folder);
+  }
+  return write_and_close(directory, folder, {}, {});
+}
+
+Result<std::string> read_checkpoint_file(const std::string& path) {
+  std::ifstream file(path, std::ios::binary);
+  if (!file) {
+    return storage_error(path);
+  }
+  std::stringstream text;
+  text << file.rdbuf();
+  return unframed_checkpoint(text.view(), path);
+}
+
+namespace {
+
+class CheckpointDirectory final : public CheckpointStorage {
+ public:
+  // `lock` is the descriptor that holds the flock() on the directory.
+  CheckpointDirectory(std::string path, int lock) : path_(std::move(path)), lock_fd_(lock) {}
+  ~CheckpointDirectory() override { ::close(lock_fd_); }
+
+  // Removes the unfinished files of a previous process. Call it before the first write.
+  void remove_temp_files() {
+    for (const std::string& file : files()) {
+      if (file.ends_with(kDraft)) {
+        ::unlink((path_ + "/" + file).c_str());
+      }
+    }
+  }
+
+  Result<std::optional<StoredCheckpoint>> newest() override {
+    const auto names = complete_checkpoints();
+    if (names.empty()) {
+      return std::optional<StoredCheckpoint>();
+    }
+    const CheckpointName& newest = names.rbegin()->second;
+    const auto read = [folder = path_ + "/", newest](const std::string& name) {
+      auto bytes = read_checkpoint_file(folder + name);
+      if (!bytes.ok()) {
+        bytes = bytes.status().with_message(
+            bytes.status().message() +
+            ". The newest checkpoint needs this file. Restore it, or remove " + folder +
+            newest.text() + " to resume from the previous checkpoint");
+      }
+      return bytes;
+    };
+    auto bytes = read(newest.text());
+    RETURN_IF_ERROR(bytes);
+    return std::optional(
+        StoredCheckpoint{.name = newest, .bytes = std::move(*bytes), .read = read});
+  }
+
+  Status commit(const StoredCheckpoint& checkpoint) override {
+    RETURN_IF_ERROR(write_checkpoint_file(path_ + "/" + checkpoint.name.text(), checkpoint.bytes));
+    // Keep the previous checkpoint too, in case the new one gets corrupted.
+    std::vector<std::string> kept;
+    const auto names = complete_checkpoints();
+    for (auto name = names.rbegin(); name != names.rend() && kept.size() < 2; ++name) {
+      kept.push_back(name->second.text());
+    }
+    for (const std::string& old : obsolete_files(files(), kept, attempt())) {
+      ::unlink((path_ + "/" + old).c_str());
+    }
+    return Status::success();
+  }
+
+  Result<std::string> read(const std::string& name) const override {
+    return read_checkpoint_file(path_ + "/" + name);
+  }
+  Status write(const CheckpointName& name, std::string_view bytes) override {
+    return write_checkpoint_file(path_ + "/" + name.text(), bytes);
+  }
+
+ private:
+  [[nodiscard]] std::vector<std::string> files() const {
+    std::vector<std::string> files;
+    std::error_code ignored;
+    for (const auto& entry : std::filesystem::directory_iterator(path_, ignored)) {
+      files.push_back(entry.path().filename());
+    }
+    return files;
+  }
+  // Returns the complete checkpoints by number.
+  [[nodiscard]] std::map<uint64_t, CheckpointName> complete_checkpoints() const {
+    std::map<uint64_t, CheckpointName> names;
+    for (const std::string& file : files()) {
+      if (const auto name = CheckpointName::parse(file)) {
+        names[name->number] = *name;
+      }
+    }
+    return names;
+  }
+
+  const std::string path_;
+  const int lock_fd_;
+};
+
+}  // namespace
+
+Result<std::unique_ptr<CheckpointStorage>> open_checkpoints(const std::string& directory) {
+  RETURN_IF_ERROR(check_local_path(directory));
+  std::error_code error;
+  std::filesystem::create_directories(directory, error);
+  const int lock = ::open((directory + "/lock").c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0666);
+  if (lock < 0) {
+    return Status(Code::kUnavailable, directory + ": " + std::strerror(errno));
+  }
+  if (::flock(lock, LOCK_EX | LOCK_NB) != 0) {
+    ::close(lock);
+    return Status(Code::kAlreadyExists, directory + " is in use by another job");
+  }
+  auto checkpoints = std::make_unique<CheckpointDirectory>(directory, lock);
+  checkpoints->remove_temp_files();
+  return std::unique_ptr<CheckpointStorage>(std::move(checkpoints));
+}
+
+}  // namespace quorate::stream

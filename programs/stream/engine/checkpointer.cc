@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/engine/checkpointer.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace quorate::stream {
+
+Checkpointer::~Checkpointer() {
+  if (writing_.valid()) {
+    writing_.wait();  // the writer thread uses checkpoint_
+  }
+}
+
+Result<std::optional<StoredCheckpoint>> Checkpointer::newest() {
+  auto checkpoint = storage_->newest();
+  if (checkpoint.ok() && checkpoint->has_value()) {
+    number_ = (*checkpoint)->name.number;
+  }
+  next_ = Clock::now() + interval_;
+  return checkpoint;
+}
+
+void Checkpointer::begin(StoredCheckpoint checkpoint, Fill fill, Clock::time_point since) {
+  checkpoint_ = std::move(checkpoint);
+  number_ = checkpoint_.name.number;
+  next_ = since + interval_;
+  started_at_ = since;
+  writing_ = std::async(std::launch::async, [this, fill = std::move(fill)]() mutable {
+    Status status = fill(checkpoint_);
+    // `fill` holds the operators' snapshots. Free their memory before the slow write begins.
+    fill = nullptr;
+    if (status.ok()) {
+      status = storage_->commit(checkpoint_);
+    }
+    bytes_ = checkpoint_.bytes.size();
+    written_at_ = Clock::now();
+    checkpoint_ = {};  // freeing a large state is slow, so do it on this thread
+    return status;
+  });
+  ++costs_.count;
+  const auto pause = Clock::now() - since;
+  costs_.pause += pause;
+  costs_.pause_max = std::max<std::chrono::nanoseconds>(costs_.pause_max, pause);
+}
+
+Result<bool> Checkpointer::poll_completed(bool wait) {
+  if (!writing_.valid() ||
+      (!wait && writing_.wait_for(std::chrono::seconds(0)) != std::future_status::ready)) {
+    return false;
+  }
+  RETURN_IF_ERROR(writing_.get());
+  costs_.bytes += bytes_;
+  costs_.bytes_max = std::max(costs_.bytes_max, bytes_);
+  costs_.duration_last = written_at_ - started_at_;
+  costs_.duration += costs_.duration_last;
+  costs_.duration_max = std::max(costs_.duration_max, costs_.duration_last);
+  return true;
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/engine/plan_windows.h"
+
+namespace quorate::stream {
+
+std::string describe_emit_condition(const kernel::PlanNode& node) {
+  const bool buffers_rows = node.kind == kernel::PlanNode::Kind::kAggregate ||
+                            node.kind == kernel::PlanNode::Kind::kQuery;
+  if (!buffers_rows || node.inputs.empty()) {
+    return {};
+  }
+  const kernel::WindowSpec& window = node.windows.front();
+  if (window.is_per_watermark) {
+    return "when a session has ended";
+  }
+  return window.is_timed() ? "when a window closes" : kAtTheEnd;
+}
+
+bool waits_for_end(const kernel::PlanNode& node) {
+  return describe_emit_condition(node) == kAtTheEnd;
+}
+
+const kernel::PlanNode* find_upstream(
+    const kernel::Plan& plan, const kernel::PlanNode& node,
+    const std::function<bool(const kernel::PlanNode&)>& is_wanted) {
+  const kernel::PlanNode* found = is_wanted(node) ? &node : nullptr;
+  for (size_t i = 0; found == nullptr && i < node.inputs.size(); ++i) {
+    found = find_upstream(plan, plan.nodes[node.inputs[i]], is_wanted);
+  }
+  return found;
+}
+
+std::vector<kernel::WindowSpec> timed_windows(const kernel::Plan& plan) {
+  std::vector<kernel::WindowSpec> windows;
+  for (const kernel::PlanNode& node : plan.nodes) {
+    for (size_t i = 0; !describe_emit_condition(node).empty() && i < node.inputs.size(); ++i) {
+      const kernel::WindowSpec& window = node.windows[i];
+      const auto has_same_slide = [&window](const kernel::PlanNode& candidate) {
+        return !candidate.windows.empty() && candidate.windows[0].size == window.size &&
+               candidate.windows[0].slide > 0 && candidate.windows[0].slide < window.size;
+      };
+      if (window.is_timed()) {
+        const kernel::PlanNode* const panes =
+            find_upstream(plan, plan.nodes[node.inputs[i]], has_same_slide);
+        windows.push_back(panes && window.slide == window.size ? panes->windows[0] : window);
+      }
+    }
+  }
+  return windows;
+}
+
+}  // namespace quorate::stream

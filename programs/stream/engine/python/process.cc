@@ -1,0 +1,231 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/engine/python/process.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <spawn.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <csignal>
+#include <cstring>
+#include <vector>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/names.h"
+
+namespace quorate::stream {
+namespace {
+
+// The default time limit for a Python function to process one batch of rows. Loading the function
+// and its imports always gets at least this long, even if the user sets a shorter timeout.
+constexpr std::chrono::seconds kFunctionTimeout(60);
+constexpr uint64_t kResponseBytesMax = 1 << 30;
+constexpr int kChildSocket = 3;
+
+std::string option_of(const kernel::PythonFunction& function, const std::string& name) {
+  const auto found = function.options.find(name);
+  if (found == function.options.end()) {
+    return "";
+  }
+  return found->second;
+}
+
+// Returns the environment variables that Python needs. Others are withheld, as they may be secrets.
+std::vector<char*> child_environment() {
+  constexpr std::string_view kPassed[] = {"PATH=", "HOME=",   "LANG=",  "LC_",
+                                          "TZ=",   "TMPDIR=", "PYTHON", "LD_LIBRARY_PATH="};
+  std::vector<char*> variables;
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    if (std::ranges::any_of(kPassed, [variable = std::string_view(*entry)](std::string_view name) {
+          return variable.starts_with(name);
+        })) {
+      variables.push_back(*entry);
+    }
+  }
+  variables.push_back(nullptr);
+  return variables;
+}
+
+std::string label_of(const kernel::PythonFunction& function) {
+  const std::string step = option_of(function, "step");
+  return step.empty() ? "the function " + function.name : "the step " + step;
+}
+
+}  // namespace
+
+std::string definition_json(const kernel::PythonFunction& function) {
+  return "{\"name\":" + json_string(function.name) + ",\"signature\":" + function.signature +
+         ",\"label\":" + json_string(label_of(function)) +
+         ",\"source\":" + json_string(function.source) +
+         ",\"script\":" + json_string(escape_if_binary(function.script)) +
+         ",\"line\":" + std::to_string(function.line) +
+         ",\"skips\":" + (option_of(function, "on_error") == "skip" ? "true" : "false") +
+         ",\"is_step\":" + (function.options.contains("step") ? "true" : "false") +
+         ",\"takes_lists\":" + (option_of(function, "batch") == "true" ? "true" : "false") + "}";
+}
+
+Status PythonProcess::check(const kernel::PythonFunction& function) {
+  for (const auto& [name, value] : function.options) {
+    uint32_t seconds = 0;
+    const bool is_valid = (name == "on_error" && (value == "fail" || value == "skip")) ||
+                          (name == "batch" && (value == "true" || value == "false")) ||
+                          (name == "step" && is_utf8(value)) ||
+                          (name == "timeout" && parse_whole_number(value, seconds) && seconds > 0);
+    if (!is_valid) {
+      return Status(
+          Code::kInvalidArgument,
+          "invalid option " + name + " = '" + value +
+              "'. The options are on_error ('fail' or 'skip'), batch (true or false), and "
+              "timeout (a number of seconds)");
+    }
+  }
+  if (!is_utf8(function.source)) {
+    return Status(Code::kInvalidArgument, "the source is not UTF-8");
+  }
+  return Status::success();
+}
+
+PythonProcess::PythonProcess(std::string program, kernel::PythonFunction function)
+    : program_(std::move(program)), function_(std::move(function)) {
+  uint32_t seconds = 0;
+  if (parse_whole_number(option_of(function_, "timeout"), seconds)) {
+    timeout_ = std::chrono::seconds(seconds);
+  } else {
+    timeout_ = kFunctionTimeout;
+  }
+}
+
+Status PythonProcess::start() {
+  const std::lock_guard lock(mutex_);
+  if (child_ != 0) {
+    return Status::success();
+  }
+  if (program_.empty()) {
+    return make_error(
+        Code::kPermissionDenied,
+        "cannot run, because Python is not allowed here. To allow it, start the worker "
+        "with: quorate stream worker --python python3");
+  }
+  RETURN_IF_ERROR(spawn());
+  const auto ready = exchange(definition_json(function_), std::max(timeout_, kFunctionTimeout));
+  if (!ready.ok()) {
+    stop();
+  }
+  return ready.status();
+}
+
+Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
+  const std::lock_guard lock(mutex_);
+  RETURN_IF_ERROR(start());
+  return exchange(arguments, timeout_);
+}
+
+Status PythonProcess::spawn() {
+  int sockets[2];  // [0] is ours, [1] the child's
+  if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
+    return make_error(Code::kResourceExhausted,
+                      std::string("cannot start: ") + std::strerror(errno));
+  }
+  posix_spawn_file_actions_t actions;
+  ::posix_spawn_file_actions_init(&actions);
+  ::posix_spawn_file_actions_adddup2(&actions, sockets[1], kChildSocket);
+  // Keep the child away from standard input and output, which carry the job's rows, and from all
+  // other descriptors, such as connections.
+  ::posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
+  ::posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
+  ::posix_spawn_file_actions_addclosefrom_np(&actions, kChildSocket + 1);
+  posix_spawnattr_t attributes;
+  ::posix_spawnattr_init(&attributes);
+  // The child gets its own process group, so that stop() also kills any processes that it starts.
+  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
+  const char* const words[] = {program_.c_str(), "-uc", kFunctionProgram, nullptr};
+  const int error = ::posix_spawnp(&child_, words[0], &actions, &attributes,
+                                   const_cast<char* const*>(words), child_environment().data());
+  ::posix_spawnattr_destroy(&attributes);
+  ::posix_spawn_file_actions_destroy(&actions);
+  ::close(sockets[1]);
+  if (error != 0) {
+    child_ = 0;
+    ::close(sockets[0]);
+    return make_error(Code::kUnavailable, "cannot start " + program_ + ": " + std::strerror(error));
+  }
+  socket_ = sockets[0];
+  return Status::success();
+}
+
+Result<PythonProcess::Answer> PythonProcess::exchange(std::string_view request,
+                                                      std::chrono::seconds timeout) {
+  const Clock::time_point deadline = Clock::now() + timeout;
+  std::string bytes;
+  Writer(bytes).u64(request.size());
+  bytes += request;
+  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLOUT, deadline));
+  RETURN_IF_ERROR(transfer(bytes.data(), sizeof(uint64_t), POLLIN, deadline));
+  const uint64_t size = Reader(bytes).u64();
+  if (size > kResponseBytesMax) {
+    stop();
+    return make_error(Code::kTooLarge, "has returned more than 1 GiB for one batch");
+  }
+  bytes.resize(size);
+  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLIN, deadline));
+  Reader reader(bytes);
+  if (reader.u8() != 0) {
+    return make_error(Code::kInvalidArgument, "has failed:\n" + escape_if_binary(reader.rest()));
+  }
+  Answer answer{.failures = reader.u32()};
+  answer.traceback = escape_if_binary(reader.raw(reader.u32()));
+  answer.result = reader.rest();
+  return answer;
+}
+
+Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::time_point deadline) {
+  while (size > 0) {
+    if (Clock::now() >= deadline) {
+      stop();
+      return make_error(Code::kUnavailable,
+                        "has not returned in time, so its process was killed. If a batch of 2,048 "
+                        "rows needs more than " +
+                            std::to_string(timeout_.count()) + " s, add WITH (timeout = SECONDS)");
+    }
+    pollfd poll_fd{socket_, event, 0};
+    (void)::poll(&poll_fd, 1, 100);
+    const ssize_t done = event == POLLIN
+                             ? ::recv(socket_, bytes, size, MSG_DONTWAIT)
+                             : ::send(socket_, bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
+    if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
+      const int wait_status = stop();
+      return make_error(
+          Code::kUnavailable,
+          WIFSIGNALED(wait_status)
+              ? "has crashed: its process died of signal " + std::to_string(WTERMSIG(wait_status))
+              : "exited with code " + std::to_string(WEXITSTATUS(wait_status)));
+    }
+    bytes += std::max<ssize_t>(done, 0);
+    size -= static_cast<size_t>(std::max<ssize_t>(done, 0));
+  }
+  return Status::success();
+}
+
+int PythonProcess::stop() {
+  int wait_status = 0;
+  if (child_ != 0) {
+    ::kill(-child_, SIGKILL);
+    ::kill(child_, SIGKILL);  // in case the child has left its process group
+    while (::waitpid(child_, &wait_status, 0) < 0 && errno == EINTR) {
+    }
+    ::close(socket_);
+    child_ = 0;
+  }
+  return wait_status;
+}
+
+Status PythonProcess::make_error(Code code, const std::string& text) const {
+  return Status(code, label_of(function_) + " " + text);
+}
+
+}  // namespace quorate::stream

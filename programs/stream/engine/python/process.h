@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+// PythonProcess: a child process that runs one function of a script, batch by batch.
+//
+// The child has a socket as descriptor 3. Each message is a u64 length followed by the bytes. The
+// first request describes the function in JSON. Each later one has a batch of arguments
+// (engine/kernel/functions.h).
+//
+// The first byte of a response says whether the whole batch failed:
+//   failure:  1, traceback
+//   success:  0, number of failed calls u32, traceback length u32, traceback of the first failed
+//             call, result
+#pragma once
+
+#include <chrono>
+#include <mutex>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "programs/stream/engine/kernel/functions.h"
+
+namespace quorate::stream {
+
+extern const char* const kFunctionProgram;  // quorate_function.py
+
+// Returns the JSON from which that program loads the function.
+[[nodiscard]] std::string definition_json(const kernel::PythonFunction& function);
+
+class PythonProcess {
+ public:
+  // Fails if an option of the function is unknown or has an invalid value.
+  [[nodiscard]] static Status check(const kernel::PythonFunction& function);
+
+  // `program` is the interpreter. If it is empty, Python is not allowed, and all calls fail.
+  PythonProcess(std::string program, kernel::PythonFunction function);
+  ~PythonProcess() { stop(); }
+  PythonProcess(const PythonProcess&) = delete;
+  PythonProcess& operator=(const PythonProcess&) = delete;
+
+  // Starts the child process and loads the function. Does nothing if the child is already running.
+  // The child dies when the calling thread exits.
+  [[nodiscard]] Status start();
+
+  struct Answer {
+    std::string result = {};
+    uint64_t failures = 0;  // calls that returned NULL because of on_error = 'skip'
+    std::string traceback = {};
+  };
+  // A Python exception is reported as kInvalidArgument, since a retry would raise it again. A crash
+  // or a timeout is kUnavailable.
+  [[nodiscard]] Result<Answer> call(std::string_view arguments);
+
+ private:
+  using Clock = std::chrono::steady_clock;
+
+  [[nodiscard]] Status spawn();
+  [[nodiscard]] Result<Answer> exchange(std::string_view request, std::chrono::seconds timeout);
+  // Sends or receives all of these bytes. `event` is POLLOUT or POLLIN.
+  [[nodiscard]] Status transfer(char* bytes, size_t size, short event, Clock::time_point deadline);
+  // Kills the child, and returns its wait status.
+  int stop();
+  [[nodiscard]] Status make_error(Code code, const std::string& text) const;
+
+  const std::string program_;
+  const kernel::PythonFunction function_;
+  std::chrono::seconds timeout_;
+  // Serializes the calls of the Python function. They normally come from one thread, but a SQL
+  // script can configure DuckDB to use several.
+  std::recursive_mutex mutex_;
+  int child_ = 0;  // process id; 0 if not running
+  int socket_ = -1;
+};
+
+}  // namespace quorate::stream

@@ -1,0 +1,321 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/flink/client.h"
+
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+
+#include "base/text.h"
+
+namespace quorate::stream::flink {
+namespace {
+
+namespace json = boost::json;
+
+constexpr auto kOperationPollInterval = std::chrono::milliseconds(100);
+
+// Returns the value at a JSON pointer, or null.
+json::value value_at(const json::value& root, const std::string& pointer) {
+  boost::system::error_code error;
+  const json::value* const found = root.find_pointer(pointer, error);
+  if (found == nullptr) {
+    return nullptr;
+  }
+  return *found;
+}
+
+std::string text_at(const json::value& root, const std::string& pointer,
+                    const std::string& fallback = "") {
+  const json::value value = value_at(root, pointer);
+  if (!value.is_string()) {
+    return fallback;
+  }
+  return std::string(value.get_string());
+}
+
+uint64_t count_at(const json::value& root, const std::string& pointer) {
+  boost::system::error_code ignored;  // any value but a number counts as 0
+  return static_cast<uint64_t>(
+      std::clamp(value_at(root, pointer).to_number<double>(ignored), 0.0, 1e18));
+}
+
+json::array list_at(const json::value& root, const std::string& pointer) {
+  json::value value = value_at(root, pointer);
+  if (!value.is_array()) {
+    return {};
+  }
+  return std::move(value.get_array());
+}
+
+// Returns the root cause in a Java stack trace, or the report of a Python function that has failed.
+std::string root_cause(std::string text) {
+  for (const std::string_view marker : {"Caused by: ", "quorate_program.Failed: "}) {
+    if (const size_t found = text.rfind(marker); found != std::string::npos) {
+      text.erase(0, found + marker.size());
+    }
+  }
+  // The stack trace of an HTTP error is still escaped as JSON.
+  text.resize(std::min({text.find("\n\tat "), text.find("\\n\\tat "), text.size()}));
+  return text.substr(0, text.find_last_not_of('\n') + 1);
+}
+
+bool is_http_url(std::string_view url) {
+  return url.starts_with("http://") || url.starts_with("https://");
+}
+
+client::Options endpoint_of(const std::string& url) {
+  const size_t host = url.find("//") + 2;
+  return {.nodes = {url.substr(host, url.find('/', host) - host)}, .tls = url.starts_with("https")};
+}
+
+// Returns the URL of the job manager according to the settings of a session.
+std::string job_manager_url_of(const json::value& session, const std::string& gateway) {
+  std::string host = text_at(session, "/properties/rest.address",
+                             text_at(session, "/properties/jobmanager.rpc.address", "localhost"));
+  if (host == "localhost" || host == "127.0.0.1" || host == "0.0.0.0") {
+    const std::string node = endpoint_of(gateway).nodes.front();
+    host = node.substr(0, node.rfind(':'));
+  }
+  const bool is_tls = text_at(session, "/properties/security.ssl.rest.enabled") == "true";
+  return (is_tls ? "https://" : "http://") + host + ":" +
+         text_at(session, "/properties/rest.port", "8081");
+}
+
+Result<json::value> call_api(client::HttpClient& http, const std::string& method,
+                             const std::string& path, const json::object& body = {}) {
+  const auto response = http.call({.method = method,
+                                   .target = path,
+                                   .body = body.empty() ? "" : json::serialize(body),
+                                   .headers = {{"Content-Type", "application/json"}},
+                                   .idempotent = method == "GET"});
+  if (!response.ok()) {
+    return Status(Code::kUnavailable, "Flink: " + root_cause(response.status().message()));
+  }
+  boost::system::error_code error;
+  json::value value = json::parse(response->body, error);
+  if (error) {
+    return Status(Code::kUnavailable, "Flink: " + path + " did not return JSON");
+  }
+  return value;
+}
+
+// A window join has leftNumLateRecordsDropped and rightNumLateRecordsDropped.
+bool counts_late_rows(std::string_view metric) { return metric.ends_with("LateRecordsDropped"); }
+
+// Returns the field to which a metric of an operator is added, or null.
+uint64_t* total_for(std::string_view metric, FlinkMetrics& totals) {
+  if (metric.ends_with(".skipped")) {
+    return &totals.skipped;
+  }
+  if (counts_late_rows(metric)) {
+    return &totals.late;
+  }
+  if (!metric.starts_with("Source__")) {
+    return nullptr;
+  }
+  if (metric.ends_with(".numRecordsOut")) {
+    return &totals.rows;
+  }
+  if (metric.ends_with(".numRecordsOutPerSecond")) {
+    return &totals.rows_per_second;
+  }
+  return metric.ends_with(".pendingRecords") ? &totals.lag : nullptr;
+}
+
+}  // namespace
+
+Result<RunnerOptions> RunnerOptions::parse(std::string_view text) {
+  RunnerOptions options;
+  bool is_valid = text.starts_with("flink=");
+  for (std::string_view rest = text; !rest.empty();) {
+    const std::string_view option = rest.substr(0, rest.find(','));
+    const std::string_view value = option.substr(option.find('=') + 1);
+    if (option.starts_with("flink=") && is_http_url(value) && options.gateway.empty()) {
+      options.gateway = value;
+    } else if (option.starts_with("web=") && is_http_url(value)) {
+      options.job_manager_url = value.substr(0, value.find_last_not_of('/') + 1);
+    } else if (option == "state=rocksdb") {
+      options.state = value;
+    } else {
+      is_valid = false;
+    }
+    rest.remove_prefix(std::min(option.size() + 1, rest.size()));
+  }
+  if (!is_valid) {
+    return Status(Code::kInvalidArgument,
+                  "there is no runner '" + std::string(text) +
+                      "'. Write flink=http://GATEWAY:8083, optionally followed by ,state=rocksdb "
+                      "and ,web=http://JOBMANAGER:8081");
+  }
+  return options;
+}
+
+FlinkClient::FlinkClient(const std::string& gateway) : gateway_(endpoint_of(gateway)) {}
+
+Result<std::unique_ptr<FlinkClient>> FlinkClient::connect(const RunnerOptions& runner) {
+  std::unique_ptr<FlinkClient> flink(new FlinkClient(runner.gateway));
+  const auto session = flink->open_session({});
+  RETURN_IF_ERROR(session);
+  const auto settings = call_api(flink->gateway_, "GET", *session);
+  (void)call_api(flink->gateway_, "DELETE", *session);
+  RETURN_IF_ERROR(settings);
+  flink->job_manager_url_ = runner.job_manager_url.empty()
+                                ? job_manager_url_of(*settings, runner.gateway)
+                                : runner.job_manager_url;
+  flink->job_manager_ = std::make_unique<client::HttpClient>(endpoint_of(flink->job_manager_url_));
+  flink->savepoint_directory_ =
+      text_at(*settings, "/properties/execution.checkpointing.savepoint-dir",
+              text_at(*settings, "/properties/execution.checkpointing.dir"));
+  return flink;
+}
+
+Result<std::string> FlinkClient::open_session(const Settings& settings) {
+  json::object properties;
+  for (const auto& [name, value] : settings) {
+    properties[name] = value;
+  }
+  const auto session = call_api(gateway_, "POST", "/v1/sessions", {{"properties", properties}});
+  RETURN_IF_ERROR(session);
+  return "/v1/sessions/" + text_at(*session, "/sessionHandle");
+}
+
+Result<std::string> FlinkClient::submit(const std::vector<std::string>& statements,
+                                        const Settings& settings) {
+  const auto session = open_session(settings);
+  RETURN_IF_ERROR(session);
+  Result<json::value> result = json::value();
+  for (size_t i = 0; i < statements.size() && result.ok(); ++i) {
+    result = run(*session, statements[i]);
+  }
+  (void)call_api(gateway_, "DELETE", *session);
+  RETURN_IF_ERROR(result);  // the error must not quote the statement, which may have a password
+  const std::string id = text_at(*result, "/jobID");
+  if (id.empty()) {
+    return Status(Code::kUnavailable, "Flink did not return a job id");
+  }
+  return id;
+}
+
+Result<json::value> FlinkClient::run(const std::string& session, const std::string& statement) {
+  const auto submitted =
+      call_api(gateway_, "POST", session + "/statements", {{"statement", statement}});
+  RETURN_IF_ERROR(submitted);
+  const std::string operation = session + "/operations/" + text_at(*submitted, "/operationHandle");
+  while (true) {
+    const auto status = call_api(gateway_, "GET", operation + "/status");
+    RETURN_IF_ERROR(status);
+    const std::string state = text_at(*status, "/status");
+    if (state != "INITIALIZED" && state != "PENDING" && state != "RUNNING") {
+      // If the operation has failed, this request returns its error.
+      auto result = call_api(gateway_, "GET", operation + "/result/0");
+      if (!result.ok() && state == "ERROR") {
+        return Status(Code::kInvalidArgument, result.status().message());
+      }
+      return result;
+    }
+    std::this_thread::sleep_for(kOperationPollInterval);
+  }
+}
+
+Status FlinkClient::stop(const std::string& id) {
+  if (savepoint_directory_.empty()) {
+    return cancel(id);
+  }
+  // Requests with the same trigger id share one savepoint.
+  auto result = call_api(*job_manager_, "POST", "/jobs/" + id + "/stop",
+                         {{"targetDirectory", savepoint_directory_}, {"triggerId", id}});
+  while (result.ok() && text_at(*result, "/status/id") != "COMPLETED") {
+    std::this_thread::sleep_for(kOperationPollInterval);
+    result = call_api(*job_manager_, "GET", "/jobs/" + id + "/savepoints/" + id);
+  }
+  if (!result.ok() || text_at(*result, "/operation/location").empty()) {
+    return cancel(id);
+  }
+  return Status::success();
+}
+
+Status FlinkClient::cancel(const std::string& id) {
+  return call_api(*job_manager_, "PATCH", "/jobs/" + id + "?mode=cancel").status();
+}
+
+Status FlinkClient::wait_for_fresh_responses() {
+  const auto config = call_api(*job_manager_, "GET", "/config");
+  RETURN_IF_ERROR(config);
+  std::this_thread::sleep_for(std::chrono::milliseconds(count_at(*config, "/refresh-interval")));
+  return Status::success();
+}
+
+Result<std::vector<FlinkJobStatus>> FlinkClient::jobs() {
+  const auto overview = call_api(*job_manager_, "GET", "/jobs/overview");
+  RETURN_IF_ERROR(overview);
+  std::vector<FlinkJobStatus> jobs;
+  for (const json::value& job : list_at(*overview, "/jobs")) {
+    jobs.push_back({text_at(job, "/jid"), text_at(job, "/name"), text_at(job, "/state")});
+  }
+  return jobs;
+}
+
+Result<FlinkCheckpoint> FlinkClient::last_checkpoint(const std::string& id) {
+  const auto checkpoints = call_api(*job_manager_, "GET", "/jobs/" + id + "/checkpoints");
+  RETURN_IF_ERROR(checkpoints);
+  // Any other savepoint commits no output, so the last checkpoint is still valid after it.
+  const bool is_final =
+      text_at(*checkpoints, "/latest/savepoint/checkpoint_type") == "SYNC_SAVEPOINT" &&
+      count_at(*checkpoints, "/latest/savepoint/id") >
+          count_at(*checkpoints, "/latest/completed/id");
+  const json::value last =
+      value_at(*checkpoints, is_final ? "/latest/savepoint" : "/latest/completed");
+  return FlinkCheckpoint{.number = count_at(last, "/id"),
+                         .path = text_at(last, "/external_path"),
+                         .bytes = count_at(last, "/state_size"),
+                         .duration_ms = count_at(last, "/end_to_end_duration"),
+                         .is_final_savepoint = is_final};
+}
+
+Result<std::string> FlinkClient::last_error(const std::string& id) {
+  const auto errors = call_api(*job_manager_, "GET", "/jobs/" + id + "/exceptions?maxExceptions=1");
+  RETURN_IF_ERROR(errors);
+  return root_cause(text_at(*errors, "/exceptionHistory/entries/0/stacktrace"));
+}
+
+Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
+  const auto job = call_api(*job_manager_, "GET", "/jobs/" + id);
+  RETURN_IF_ERROR(job);
+  FlinkMetrics totals;
+  for (const json::value& vertex : list_at(*job, "/vertices")) {
+    RETURN_IF_ERROR(add_metrics("/jobs/" + id + "/vertices/" + text_at(vertex, "/id"), totals));
+  }
+  return totals;
+}
+
+Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics) {
+  const std::string path = vertex + "/subtasks/metrics";
+  const auto available = call_api(*job_manager_, "GET", path);
+  RETURN_IF_ERROR(available);
+  for (const json::value& metric : list_at(*available, "")) {
+    const std::string name = text_at(metric, "/id");
+    if (uint64_t* const total = total_for(name, metrics)) {
+      const auto value =
+          call_api(*job_manager_, "GET", path + "?agg=sum&get=" + percent_encode(name));
+      RETURN_IF_ERROR(value);
+      *total += count_at(*value, "/0/sum");
+    }
+    if (counts_late_rows(name)) {
+      const auto lowest =
+          call_api(*job_manager_, "GET", path + "?agg=min&get=currentInputWatermark");
+      RETURN_IF_ERROR(lowest);
+      metrics.lacks_watermark = metrics.lacks_watermark || count_at(*lowest, "/0/min") == 0;
+    }
+  }
+  return Status::success();
+}
+
+std::string FlinkClient::web_ui_url(const FlinkJobStatus& job) const {
+  return job_manager_url_ + "/#/job/" + (job.has_ended() ? "completed/" : "running/") + job.id +
+         "/overview";
+}
+
+}  // namespace quorate::stream::flink

@@ -1,0 +1,483 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/flink/job.h"
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <csignal>
+#include <iomanip>
+#include <optional>
+#include <sstream>
+#include <thread>
+#include <tuple>
+
+#include "base/hash.h"
+#include "programs/stream/connectors/cluster/table_version_guard.h"
+#include "programs/stream/flink/client.h"
+#include "programs/stream/flink/translate.h"
+#include "verb/bytes.h"
+
+namespace quorate::stream {
+namespace {
+
+using flink::FlinkJobStatus;
+
+constexpr auto kStatusPollInterval = std::chrono::milliseconds(500);
+// Flink refreshes its metrics only every ten seconds, and reading them takes many requests.
+constexpr auto kFlinkMetricsInterval = std::chrono::seconds(5);
+// A cancelled job occupies its worker's slot for this long if Flink does not respond.
+constexpr auto kFlinkStopTimeout = std::chrono::minutes(1);
+// The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
+constexpr uint64_t kIntervalMillisMin = 1'000;
+
+std::atomic<bool> is_unwanted = false;
+
+// Identifies a run. The fields are part of its name in Flink, so that the next attempt finds a run
+// whose worker died before it could record it.
+struct FlinkRunKey {
+  uint64_t submitted_at_ms = 0;
+  uint64_t checkpoint = 0;  // the number of our last checkpoint before the run
+  uint64_t parallel = 0;
+};
+
+// FlinkRun is the content of our checkpoints.
+struct FlinkRun {
+  FlinkRunKey key = {};
+  std::string id = {};  // empty before the first run
+  // The state from which the next run starts; empty: none. Until this run completes a checkpoint,
+  // it is the state from which this run has started.
+  std::string path = {};
+  bool has_checkpoint = false;
+  bool has_ended = false;
+  bool was_stopped = false;  // the run was told to end, and has not finished or failed
+  uint64_t fingerprint = 0;  // see flink::TranslatedJob
+  std::string marks = {};    // see TableVersionGuard::save()
+  static void fields(auto& self, auto& io) {
+    io("submitted_at_ms", self.key.submitted_at_ms);
+    io("checkpoint", self.key.checkpoint);
+    io("parallel", self.key.parallel);
+    io("id", self.id);
+    io("path", self.path);
+    io("has_checkpoint", self.has_checkpoint);
+    io("has_ended", self.has_ended);
+    io("was_stopped", self.was_stopped);
+    io("fingerprint", self.fingerprint);
+    io("marks", self.marks);
+  }
+};
+
+bool is_transient(const Status& status) {
+  return !status.ok() && info_of(status.code()).retry != RetrySafety::kNo;
+}
+
+// Returns a job id for Flink, which has 32 hexadecimal digits.
+std::string flink_job_id(std::string_view name) {
+  std::ostringstream id;
+  id << std::hex << std::setfill('0') << std::setw(16) << hash64(name, 0) << std::setw(16)
+     << hash64(name, 1);
+  return id.str();
+}
+
+class FlinkAttempt {
+ public:
+  FlinkAttempt(Client& client, const Assignment& assignment, flink::RunnerOptions runner)
+      : client_(client),
+        assignment_(assignment),
+        runner_(std::move(runner)),
+        prefix_("quorate/" + assignment.worker.pool + "/" + assignment.job + "@"),
+        number_(assignment.number) {}
+
+  Status run();
+
+ private:
+  [[nodiscard]] bool is_run_current() const {
+    return !(run_.has_ended && run_.was_stopped) &&
+           run_.key.submitted_at_ms == assignment_.submitted_at_ms &&
+           run_.key.parallel == assignment_.parallel;
+  }
+  [[nodiscard]] std::optional<FlinkRunKey> key_of(const FlinkJobStatus& job) const;
+  [[nodiscard]] Status connect_to_flink();
+  [[nodiscard]] Status ensure_current_run();
+  [[nodiscard]] Status adopt_unrecorded_run();
+  // Starts a run and records it. If `id` is not empty, Flink has started that run already.
+  [[nodiscard]] Status start_run(const FlinkRunKey& key, std::string id = {});
+  [[nodiscard]] Result<std::string> submit(const FlinkRunKey& key, const flink::TranslatedJob& job);
+  [[nodiscard]] Result<std::string> submit_once(const std::vector<std::string>& statements,
+                                                flink::FlinkClient::Settings settings);
+  [[nodiscard]] Status stop_run();
+  [[nodiscard]] Status monitor_run();
+  [[nodiscard]] Status poll();
+  [[nodiscard]] Status read_progress();
+  [[nodiscard]] Status record_lost_run();
+  [[nodiscard]] Status record();
+  [[nodiscard]] Status leave();
+
+  Client& client_;
+  const Assignment& assignment_;
+  const flink::RunnerOptions runner_;
+  const std::string prefix_;  // the names of all runs begin with it
+  std::unique_ptr<flink::FlinkClient> flink_;
+  uint64_t number_;  // the number of our last checkpoint
+  FlinkRun run_;
+  // These fields have Flink's latest responses about run_.
+  FlinkJobStatus job_status_;
+  flink::FlinkCheckpoint checkpoint_;
+  flink::FlinkMetrics metrics_;
+  std::string error_;
+  std::chrono::steady_clock::time_point metrics_due_ = {};
+};
+
+Status FlinkAttempt::run() {
+  if (number_ != 0 && !verb::read_value(assignment_.state, run_)) {
+    return Status(Code::kCorrupted, "the checkpoint is not that of a job in Flink");
+  }
+  Status status = ensure_current_run();
+  if (status.ok()) {
+    status = monitor_run();
+  }
+  if (is_unwanted || status.code() == Code::kLeaseLost) {
+    return leave();
+  }
+  return status;
+}
+
+Status FlinkAttempt::ensure_current_run() {
+  if (!is_run_current()) {
+    RETURN_IF_ERROR(adopt_unrecorded_run());
+  }
+  if (is_run_current()) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(stop_run());
+  // A run may end by itself just before a rescale. Another run would read all input again.
+  if (run_.has_ended && !run_.was_stopped && run_.path.empty() &&
+      run_.key.submitted_at_ms == assignment_.submitted_at_ms) {
+    return Status::success();
+  }
+  return start_run({assignment_.submitted_at_ms, number_, assignment_.parallel});
+}
+
+std::optional<FlinkRunKey> FlinkAttempt::key_of(const FlinkJobStatus& job) const {
+  if (!job.name.starts_with(prefix_)) {
+    return std::nullopt;
+  }
+  FlinkRunKey key;
+  std::istringstream text(job.name.substr(prefix_.size()));
+  const bool is_valid = text >> key.submitted_at_ms && text.get() == '.' &&
+                        text >> key.checkpoint && text.get() == '.' && text >> key.parallel;
+  if (!is_valid || !text.eof()) {
+    return std::nullopt;
+  }
+  return key;
+}
+
+Status FlinkAttempt::connect_to_flink() {
+  if (flink_ == nullptr) {
+    auto connected = flink::FlinkClient::connect(runner_);
+    RETURN_IF_ERROR(connected);
+    flink_ = std::move(*connected);
+  }
+  return Status::success();
+}
+
+// Also cancels the runs of a job that this one has replaced while no worker could stop them.
+Status FlinkAttempt::adopt_unrecorded_run() {
+  RETURN_IF_ERROR(connect_to_flink());
+  const auto jobs = flink_->jobs();
+  RETURN_IF_ERROR(jobs);
+  const uint64_t since = run_.id.empty() ? assignment_.submitted_at_ms : run_.key.submitted_at_ms;
+  for (const FlinkJobStatus& job : *jobs) {
+    const auto key = key_of(job);
+    if (!key || key->submitted_at_ms > assignment_.submitted_at_ms) {
+      continue;
+    }
+    if (key->submitted_at_ms >= since && key->checkpoint == number_) {
+      RETURN_IF_ERROR(start_run(*key, job.id));
+    } else if (key->submitted_at_ms < since && !job.has_ended()) {
+      RETURN_IF_ERROR(flink_->cancel(job.id));
+    }
+  }
+  return Status::success();
+}
+
+Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
+  TableVersionGuard guard([this](const std::string&) { return Result<Client*>(&client_); },
+                          &assignment_);
+  const auto job = flink::translate({{assignment_.job, assignment_.script}},
+                                    assignment_.worker.pool + "/" + assignment_.job,
+                                    [&](const std::vector<kernel::Statement>& statements) {
+                                      return guard.open(statements, run_.marks);
+                                    });
+  RETURN_IF_ERROR(job);
+  if (!run_.path.empty() && job->fingerprint != run_.fingerprint) {
+    return Status(Code::kPreconditionFailed,
+                  "the state in Flink belongs to other queries or tables. Only the source of "
+                  "Python functions may change. Undo the change, or start the job over");
+  }
+  if (id.empty()) {
+    RETURN_IF_ERROR(guard.publish());
+    const auto submitted = submit(key, *job);
+    RETURN_IF_ERROR(submitted);
+    id = *submitted;
+  }
+  // Give each sink table a new version ("mark", see table_version_guard.h) to record that this job
+  // writes to it. The version is the submission time, which a restart does not change. This step
+  // comes last, so that the sinks do not count as written if Flink rejects the script.
+  for (const std::string& sink : job->sinks) {
+    guard.advance(sink, key.submitted_at_ms);
+  }
+  run_ = {.key = key,
+          .id = id,
+          .path = run_.path,
+          .fingerprint = job->fingerprint,
+          .marks = guard.save()};
+  job_status_ = {id, "", "CREATED"};
+  checkpoint_ = {};
+  metrics_ = {};
+  error_.clear();
+  const Status published = guard.publish();
+  if (published.code() == Code::kPreconditionFailed) {  // another job has started at the same time
+    RETURN_IF_ERROR(flink_->cancel(id));
+  }
+  RETURN_IF_ERROR(published);
+  run_.marks = guard.save();
+  return record();
+}
+
+Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::TranslatedJob& job) {
+  using std::to_string;
+  if (job.has_python && assignment_.worker.python.empty()) {
+    return Status(Code::kPermissionDenied,
+                  "the job cannot run, because Python is not allowed here. To allow it, start the "
+                  "worker with: quorate stream worker --python python3");
+  }
+  if (run_.path.starts_with('<')) {  // Flink's placeholder for a checkpoint in memory
+    return Status(Code::kPreconditionFailed,
+                  "Flink has not kept the job's state. Set execution.checkpointing.dir in Flink, "
+                  "and start the job over");
+  }
+  const auto details =
+      send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
+  RETURN_IF_ERROR(details);
+  const std::string delay = "restart-strategy.exponential-delay.";
+  flink::FlinkClient::Settings settings = {
+      {"pipeline.name", prefix_ + to_string(key.submitted_at_ms) + "." + to_string(key.checkpoint) +
+                            "." + to_string(key.parallel)},
+      {"parallelism.default", to_string(key.parallel)},
+      {"pipeline.max-parallelism", to_string(limits::kStreamParallelMax)},
+      {"execution.checkpointing.interval",
+       to_string(std::max(assignment_.interval_ms, kIntervalMillisMin)) + " ms"},
+      {"execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION"},
+      {"execution.checkpointing.num-retained", "1"},  // see record_lost_run()
+      // By default, Flink restarts a failing job forever.
+      {"restart-strategy.type", details->failures_max == 0 ? "none" : "exponential-delay"},
+      {delay + "attempts-before-reset-backoff", to_string(details->failures_max)},
+      {delay + "backoff-multiplier", "2"},
+      // Flink resets its failure count after this long without a failure. The time must exceed the
+      // five minutes for which a restarted job may wait for task slots.
+      {delay + "reset-backoff-threshold", "10 min"}};
+  settings.insert(job.settings.begin(), job.settings.end());
+  if (!runner_.state.empty()) {
+    settings["state.backend.type"] = runner_.state;
+    settings["execution.checkpointing.incremental"] = "true";
+  }
+  if (!run_.path.empty()) {
+    settings["execution.state-recovery.path"] = run_.path;
+  }
+  RETURN_IF_ERROR(check_assignment(client_, assignment_));
+  return submit_once(job.statements, std::move(settings));
+}
+
+// The gateway may still be planning this run for a worker that has died. Both submissions get the
+// same id, so Flink refuses the later one, even if the run has finished by then.
+Result<std::string> FlinkAttempt::submit_once(const std::vector<std::string>& statements,
+                                              flink::FlinkClient::Settings settings) {
+  const std::string id = flink_job_id(settings.at("pipeline.name"));
+  settings["$internal.pipeline.job-id"] = id;
+  auto submitted = flink_->submit(statements, settings);
+  if (submitted.ok()) {
+    return submitted;
+  }
+  const auto jobs = flink_->jobs();
+  RETURN_IF_ERROR(jobs);
+  const auto job = std::ranges::find(*jobs, id, &FlinkJobStatus::id);
+  if (job == jobs->end() || job->state == "FAILED") {  // Flink also lists a job that cannot start
+    return submitted;
+  }
+  return id;
+}
+
+// Returns when the run has ended, and its last state is recorded.
+Status FlinkAttempt::stop_run() {
+  while (!run_.id.empty() && !run_.has_ended) {
+    RETURN_IF_ERROR(connect_to_flink());
+    run_.was_stopped = true;
+    (void)flink_->stop(run_.id);  // it fails if the run has ended by itself
+    std::this_thread::sleep_for(kStatusPollInterval);
+    RETURN_IF_ERROR(poll());
+  }
+  return Status::success();
+}
+
+// Polls the run until it has ended or this process is told to stop. An outage of Flink's APIs is
+// not an error, because the cluster would then give up on a job that may still be running.
+Status FlinkAttempt::monitor_run() {
+  for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
+    const Status polled = poll();
+    if (is_transient(polled)) {
+      continue;
+    }
+    RETURN_IF_ERROR(polled);
+    if (!run_.has_ended) {
+      continue;
+    }
+    if (run_.was_stopped) {
+      return Status(Code::kUnavailable, "the job was stopped in Flink, and will be resumed");
+    }
+    if (job_status_.state != "FINISHED") {
+      return Status(Code::kInvalidArgument,
+                    "the job is " + job_status_.state + " in Flink\n" + error_);
+    }
+    break;
+  }
+  return Status::success();
+}
+
+// Asks Flink about the run, and records any change.
+Status FlinkAttempt::poll() {
+  RETURN_IF_ERROR(connect_to_flink());
+  const auto jobs = flink_->jobs();
+  RETURN_IF_ERROR(jobs);
+  const auto job = std::ranges::find(*jobs, run_.id, &FlinkJobStatus::id);
+  if (job == jobs->end()) {
+    return record_lost_run();
+  }
+  // A worker that has lost the job may still have submitted a run.
+  for (const FlinkJobStatus& other : *jobs) {
+    const auto key = key_of(other);
+    if (key && other.id != run_.id && !other.has_ended() &&
+        std::tie(key->submitted_at_ms, key->checkpoint) <=
+            std::tie(run_.key.submitted_at_ms, run_.key.checkpoint) &&
+        check_assignment(client_, assignment_).ok()) {
+      RETURN_IF_ERROR(flink_->cancel(other.id));
+    }
+  }
+  job_status_ = *job;
+  const auto before = std::pair(checkpoint_.number, error_);
+  RETURN_IF_ERROR(read_progress());
+  if (checkpoint_.number != 0) {
+    run_.path = checkpoint_.path;
+    run_.has_checkpoint = true;
+  }
+  run_.has_ended = job_status_.has_ended();
+  run_.was_stopped |= checkpoint_.is_final_savepoint;
+  if (job_status_.state == "FINISHED" && !checkpoint_.is_final_savepoint) {
+    run_.path = run_.marks = "";  // Flink deletes the state of a job that has read all its input
+    run_.was_stopped = false;
+  }
+  if (!run_.has_ended && before == std::pair(checkpoint_.number, error_)) {
+    return Status::success();
+  }
+  return record();
+}
+
+Status FlinkAttempt::read_progress() {
+  if (job_status_.has_ended()) {
+    RETURN_IF_ERROR(flink_->wait_for_fresh_responses());
+  }
+  const auto checkpoint = flink_->last_checkpoint(run_.id);
+  RETURN_IF_ERROR(checkpoint);
+  const auto error = flink_->last_error(run_.id);
+  RETURN_IF_ERROR(error);
+  checkpoint_ = *checkpoint;
+  error_ = *error;
+  const auto now = std::chrono::steady_clock::now();
+  if (job_status_.state == "RUNNING" && now >= metrics_due_) {
+    metrics_due_ = now + kFlinkMetricsInterval;
+    if (const auto metrics = flink_->metrics(run_.id); metrics.ok()) {
+      metrics_ = *metrics;
+    }
+  }
+  return Status::success();
+}
+
+// The recorded checkpoint may not be the run's last one. Resuming from it is still safe: Flink has
+// then deleted it, and refuses to start. That does not hold for the state from which a run began.
+Status FlinkAttempt::record_lost_run() {
+  if (!run_.has_checkpoint) {
+    return Status(Code::kNotFound, "Flink does not know the job " + run_.id +
+                                       " any more, and none of its checkpoints was recorded. "
+                                       "Start the job over");
+  }
+  run_.has_ended = true;
+  job_status_ = {run_.id, "", "unknown"};
+  return record();
+}
+
+Status FlinkAttempt::record() {
+  const std::string state = verb::encode_record(run_);
+  const std::string url = flink_->web_ui_url(job_status_);
+  std::string error;
+  if (!error_.empty()) {
+    error = "the last error in Flink: " + error_;
+  } else if (metrics_.lacks_watermark && metrics_.rows > 0 && !job_status_.has_ended()) {
+    error =
+        "event time has not started in Flink: it waits for a row from every partition, and for a "
+        "partition in every subtask. Lower --parallel, or give the source the option 'idle'";
+  }
+  const auto elapsed = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
+  const verbs::CommitCheckpoint commit = {
+      .worker = assignment_.worker.name,
+      .pool = assignment_.worker.pool,
+      .job = assignment_.job,
+      .token = Token(assignment_.token),
+      .number = number_ + 1,
+      .state = state,
+      .bytes = checkpoint_.bytes,
+      .rows = metrics_.rows,
+      .load = {.lag = metrics_.lag,
+               .checkpoint_time = elapsed,
+               .late = metrics_.late,
+               .skipped = metrics_.skipped},
+      .url = std::string_view(url).substr(0, limits::kStreamPlaceBytesMax),
+      .rate = metrics_.rows_per_second,
+      .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax)};
+  // The outcome must be known before the number is used for another record.
+  Status status = send_request(client_, commit).wait().status();
+  while (is_transient(status)) {
+    std::this_thread::sleep_for(kStatusPollInterval);
+    status = send_request(client_, commit).wait().status();
+  }
+  RETURN_IF_ERROR(status);
+  ++number_;
+  return Status::success();
+}
+
+// Stops the run if the user has cancelled, removed or resubmitted the job. If the job was rescaled
+// or has moved to another worker, the next attempt takes the run over.
+Status FlinkAttempt::leave() {
+  const auto job =
+      send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
+  if (!job.ok() && job.status().code() != Code::kNotFound) {
+    return job.status();
+  }
+  const bool is_monitored =
+      job.ok() && is_active(job->job_status.state) &&
+      static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment_.submitted_at_ms;
+  const auto deadline = std::chrono::steady_clock::now() + kFlinkStopTimeout;
+  while (!is_monitored && is_transient(stop_run()) && std::chrono::steady_clock::now() < deadline) {
+    std::this_thread::sleep_for(kStatusPollInterval);
+  }
+  return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");
+}
+
+}  // namespace
+
+Status supervise_flink_job(Client& client, const Assignment& assignment) {
+  const auto runner = flink::RunnerOptions::parse(assignment.runner);
+  RETURN_IF_ERROR(runner);
+  std::signal(SIGTERM, [](int) { is_unwanted = true; });
+  return FlinkAttempt(client, assignment, *runner).run();
+}
+
+}  // namespace quorate::stream

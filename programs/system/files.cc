@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/system/files.h"
+
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstdlib>
+#include <cstring>
+
+namespace quorate::system {
+namespace {
+
+constexpr size_t kPieceBytes = 64 * 1024;
+
+bool is_environment_error(int error) {
+  return error == ENOSPC || error == EDQUOT || error == EIO || error == EMFILE || error == ENFILE;
+}
+
+Status read_error(const std::string& path) {
+  const std::string display_name = path == "-" ? "standard input" : path;
+  return Status(is_environment_error(errno) ? Code::kUnavailable : Code::kNotFound,
+                "cannot read " + display_name + ": " + std::strerror(errno));
+}
+
+bool is_directory(const std::string& path) {
+  struct stat file_stat {};
+  return ::stat(path.c_str(), &file_stat) == 0 && S_ISDIR(file_stat.st_mode);
+}
+
+}  // namespace
+
+Result<std::string> read_file(const std::string& path) {
+  const File opened(path == "-" ? nullptr : std::fopen(path.c_str(), "rb"));
+  if (opened == nullptr && path != "-") {
+    return read_error(path);
+  }
+  std::FILE* const file = opened == nullptr ? stdin : opened.get();
+  std::string bytes;
+  for (size_t read = kPieceBytes; read == kPieceBytes;) {
+    const size_t before = bytes.size();
+    bytes.resize(before + kPieceBytes);
+    read = std::fread(bytes.data() + before, 1, kPieceBytes, file);
+    bytes.resize(before + read);
+  }
+  if (std::ferror(file) != 0) {
+    return read_error(path);
+  }
+  return bytes;
+}
+
+Status check_readable(const std::string& path) {
+  errno = is_directory(path) ? EISDIR : 0;
+  if (errno != 0 || ::access(path.c_str(), R_OK) != 0) {
+    return read_error(path);
+  }
+  return Status::success();
+}
+
+Result<LineReader> LineReader::open(const std::string& path) {
+  File file(path == "-" ? nullptr : std::fopen(path.c_str(), "rb"));
+  if (file == nullptr && path != "-") {
+    return read_error(path);
+  }
+  return LineReader(std::move(file), path);
+}
+
+Result<bool> LineReader::next(std::string& line) {
+  std::FILE* const file = file_ == nullptr ? stdin : file_.get();
+  char* text = nullptr;
+  size_t capacity = 0;
+  const ssize_t length = ::getline(&text, &capacity, file);
+  const std::unique_ptr<char, decltype(&std::free)> owned(text, &std::free);
+  if (length < 0) {
+    if (std::ferror(file) != 0) {
+      return read_error(path_);
+    }
+    return false;
+  }
+  line.assign(text, static_cast<size_t>(length));
+  if (line.ends_with('\n')) {
+    line.pop_back();
+  }
+  return true;
+}
+
+Result<File> create_file(const std::string& path) {
+  File file(std::fopen(path.c_str(), "wb"));
+  if (file == nullptr) {
+    return write_error(path);
+  }
+  return file;
+}
+
+Status write_file(std::FILE* file, std::string_view bytes, const std::string& path) {
+  if (std::fwrite(bytes.data(), 1, bytes.size(), file) != bytes.size()) {
+    return write_error(path);
+  }
+  return Status::success();
+}
+
+Result<AtomicFileWriter> AtomicFileWriter::open(const std::string& path) {
+  struct stat file_stat {};
+  const bool exists = ::stat(path.c_str(), &file_stat) == 0;
+  AtomicFileWriter writer;
+  writer.path_ = path;
+  writer.temp_path_ = !exists || S_ISREG(file_stat.st_mode) ? path + ".part" : "";
+  Result<File> file = create_file(writer.temp_path_.empty() ? path : writer.temp_path_);
+  RETURN_IF_ERROR(file);
+  writer.file_ = std::move(*file);
+  return writer;
+}
+
+AtomicFileWriter::~AtomicFileWriter() {
+  if (file_ != nullptr && !temp_path_.empty()) {
+    (void)std::remove(temp_path_.c_str());
+  }
+}
+
+Status AtomicFileWriter::finish() {
+  const bool is_written = std::fflush(file_.get()) == 0;
+  if (!is_written || (!temp_path_.empty() && std::rename(temp_path_.c_str(), path_.c_str()) != 0)) {
+    return write_error(path_);
+  }
+  file_.reset();
+  return Status::success();
+}
+
+Status write_error(const std::string& path) {
+  return Status(is_environment_error(errno) ? Code::kUnavailable : Code::kInvalidArgument,
+                "cannot write " + path + ": " + std::strerror(errno));
+}
+
+}  // namespace quorate::system

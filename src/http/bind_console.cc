@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "http/bind_console.h"
+
+#include <algorithm>
+#include <fstream>
+#include <iterator>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string_view>
+#include <utility>
+
+#include "base/hash.h"
+#include "http/encoding.h"
+
+namespace quorate::http {
+namespace {
+
+constexpr std::string_view kPage = "index.html";
+constexpr std::string_view kPolicy =
+    "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; "
+    "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
+    {".html", "text/html; charset=utf-8"},
+    {".js", "text/javascript; charset=utf-8"},
+    {".css", "text/css; charset=utf-8"},
+    {".svg", "image/svg+xml"},
+    {".woff2", "font/woff2"},
+    {".txt", "text/plain; charset=utf-8"}};
+
+std::string_view content_type_of(std::string_view name) {
+  for (const auto& [extension, type] : kTypes) {
+    if (name.ends_with(extension)) {
+      return type;
+    }
+  }
+  return "";
+}
+
+struct StaticFile {
+  std::string_view type;
+  std::string etag;
+  StaticBody body;
+};
+
+StaticFile make_static_file(std::string_view name, std::string bytes) {
+  std::string etag = "\"" + std::to_string(hash64(bytes)) + "\"";
+  return {content_type_of(name), std::move(etag), StaticBody(std::move(bytes))};
+}
+
+class AssetFiles {
+ public:
+  explicit AssetFiles(std::string directory) : directory_(std::move(directory)) {
+    for (const Asset& asset : assets()) {
+      if (!content_type_of(asset.name).empty()) {
+        files_.emplace(asset.name, make_static_file(asset.name, std::string(asset.bytes)));
+      }
+    }
+  }
+
+  [[nodiscard]] const StaticFile* find(const std::string& name) {
+    if (!directory_.empty()) {
+      reload_from_disk(name);
+    }
+    const auto found = files_.find(name);
+    if (found == files_.end()) {
+      return nullptr;
+    }
+    return &found->second;
+  }
+
+ private:
+  void reload_from_disk(const std::string& name) {
+    files_.erase(name);
+    std::ifstream input(directory_ + "/" + name, std::ios::binary);
+    if (input && name.find('/') == name.npos && !content_type_of(name).empty()) {
+      files_.emplace(name, make_static_file(name, {std::istreambuf_iterator<char>(input), {}}));
+    }
+  }
+
+  const std::string directory_;
+  std::map<std::string, StaticFile, std::less<>> files_;
+};
+
+void send_file(const StaticFile* file, std::string_view cache_control, const Request& request,
+               const Responder& responder) {
+  if (file == nullptr) {
+    responder.fail(Status(Code::kNotFound, "the web console has no such file"));
+    return;
+  }
+  Response response;
+  response.content_type = file->type;
+  response.headers.emplace_back("Cache-Control", cache_control);
+  response.headers.emplace_back("ETag", file->etag);
+  response.headers.emplace_back("Vary", "Accept-Encoding");
+  response.headers.emplace_back("X-Content-Type-Options", "nosniff");
+  response.headers.emplace_back("Referrer-Policy", "no-referrer");
+  response.headers.emplace_back("Content-Security-Policy", kPolicy);
+  if (request.header("If-None-Match").value_or("").find(file->etag) != std::string_view::npos) {
+    response.status = 304;
+    responder.send(std::move(response));
+    return;
+  }
+  file->body.copy_to(response, request);
+  responder.send(std::move(response));
+}
+
+constexpr std::string_view kGroup = "Console";
+constexpr ParameterDoc kView[] = {{"view", ParameterLocation::kPath, "string",
+                                   "Name of the view; only the browser interprets it."}};
+constexpr ParameterDoc kName[] = {
+    {"name", ParameterLocation::kPath, "string", "Name of the file."}};
+constexpr RouteDoc kPages[] = {{.method = Method::kGet,
+                                .pattern = "/",
+                                .group = kGroup,
+                                .summary = "The web console, which shows the cluster.",
+                                .response_example = "<!doctype html>",
+                                .access = RouteAccess::kAnyone},
+                               {.method = Method::kGet,
+                                .pattern = "/ui/{view...}",
+                                .group = kGroup,
+                                .summary = "A view of the web console.",
+                                .parameters = kView,
+                                .response_example = "<!doctype html>",
+                                .access = RouteAccess::kAnyone}};
+constexpr RouteDoc kAsset = {.method = Method::kGet,
+                             .pattern = "/ui/assets/{name}",
+                             .group = kGroup,
+                             .summary = "The scripts, styles and fonts of the web console.",
+                             .parameters = kName,
+                             .response_example = "import",
+                             .access = RouteAccess::kAnyone};
+
+}  // namespace
+
+void bind_page(Router& router, const std::string& directory) {
+  const auto files = std::make_shared<AssetFiles>(directory);
+  for (const RouteDoc& doc : kPages) {
+    router.add(doc, [files](const Request& request, const Responder& responder) {
+      send_file(files->find(std::string(kPage)), "no-cache", request, responder);
+    });
+  }
+  router.add(kAsset, [files](const Request& request, const Responder& responder) {
+    send_file(files->find(request.path_parameter("name")), "public, max-age=31536000, immutable",
+              request, responder);
+  });
+}
+
+}  // namespace quorate::http

@@ -1,0 +1,761 @@
+// SPDX-License-Identifier: Apache-2.0
+// The functions of Api that are not inline. They map keys to Raft groups, check and submit Redis
+// commands, and run operations that span several groups. Such an operation is split by group, and
+// the results are merged when the last group has answered.
+#include "kv/client/api.h"
+
+#include <algorithm>
+#include <map>
+#include <memory>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "state/batch.h"
+#include "verb/gathered.h"
+
+namespace quorate::kv {
+namespace {
+
+constexpr char kTooManyBytes[] = "the response would be too large; ask for fewer keys";
+constexpr char kSeveralGroups[] = "the keys are in several groups: give them the same {tag}";
+
+void add(const PutManyResult& part, PutManyResult& sum) {
+  sum.count += part.count;
+  sum.revision = part.revision;
+}
+
+void add(const DeleteResult& part, DeleteResult& sum) {
+  sum.count += part.count;
+  sum.revision = part.revision;
+  sum.more = sum.more || part.more;
+}
+
+void add(const TouchResult& part, TouchResult& sum) {
+  sum.count += part.count;
+  sum.expires = part.expires;
+}
+
+void add(const AdminResult& part, AdminResult& sum) { sum.steps += part.steps; }
+
+void add(const KeyspaceUsage& part, KeyspaceUsage& sum) {
+  sum.keys += part.keys;
+  sum.bytes += part.bytes;
+  sum.expiring += part.expiring;
+  sum.keys_max += part.keys_max;
+  sum.bytes_max += part.bytes_max;
+  sum.saved_bytes += part.saved_bytes;
+}
+
+struct GroupCursor {
+  size_t at;
+  GroupId group;
+};
+
+// Wraps one group's part of a split request in Validated<>, the type for validated requests.
+// REQUIRES: the whole request has been validated.
+template <class Verb>
+Validated<Verb> as_validated(const Verb& part) {
+  return Validated<Verb>::of(part).value();  // cannot fail: a part is smaller than the whole
+}
+
+template <class Verb>
+void gather(Proposer& proposer, Validated<Verb> query, const ReadOptions& options,
+            const Gather& gathered, GroupCursor part) {
+  std::string body;
+  begin_routed(options.routing, body);
+  encode(Query(*query), body);
+  verb::gather(proposer,
+               {.group = part.group,
+                .service = ServiceId::kKv,
+                .mode = options.mode,
+                .body = body,
+                .timeout = options.timeout,
+                .user = user_hash_of(options.caller)},
+               gathered, part.at);
+}
+
+// Decodes the answer of one group. An error is stored in `failure` and fails the whole request.
+template <class T>
+bool decode_part(const std::string& bytes, T& part, Status& failure) {
+  Result<T> answer = result_of<T>({}, bytes);
+  if (answer.ok()) {
+    part = std::move(*answer);
+  } else {
+    failure = answer.status();
+  }
+  return answer.ok();
+}
+
+template <class T>
+Result<T> value_or_failure(const Status& failure, T merged) {
+  if (!failure.ok()) {
+    return failure;
+  }
+  return merged;
+}
+
+// Adapts `done` to the callback of gather_pages(), which passes the status and the page separately.
+template <class T>
+auto page_callback(OnAnswer<T> done) {
+  return [done = std::move(done)](const Status& failure, const T& page,
+                                  const AnswerOrigin& origin) mutable {
+    done(value_or_failure(failure, page), origin);
+  };
+}
+
+std::string_view value_of(const Item& item) { return item.value; }
+std::string_view value_of(const IndexHit& hit) { return hit.item.value; }
+
+struct PageLimits {
+  bool backwards = false;
+  uint64_t items_max = 0;
+  uint64_t bytes_max = 0;
+};
+
+template <class Asked>
+PageLimits page_limits_of(const Asked& asked) {
+  return {asked.backwards, bounded(asked.limit, limits::kScanItemsMax),
+          bounded(asked.bytes_max, limits::kScanBytesMax)};
+}
+
+// Tells merge_pages() where a page type keeps its entries (`list`), and by which field of an entry
+// they are sorted (`place`).
+template <class Whole, class Each>
+struct PageAccessors {
+  std::vector<Each> Whole::*list;
+  std::string_view Each::*position;
+};
+
+// Merges one page from each group into a single sorted page. If a group has more entries, we only
+// know its entries up to its resume position. So the result ends at the earliest resume position of
+// any group. Entries beyond that are dropped here, and fetched again for the next page.
+template <class Whole, class Each>
+Whole merge_pages(const PageLimits& page_limits, std::vector<Whole> pages,
+                  PageAccessors<Whole, Each> accessors) {
+  const auto comes_before = [&](std::string_view left, std::string_view right) {
+    return page_limits.backwards ? right < left : left < right;
+  };
+  Whole merged;
+  std::vector<Each>& items = merged.*accessors.list;
+  std::string_view bound;
+  for (Whole& page : pages) {
+    if (!page.resume.empty() && (bound.empty() || comes_before(page.resume, bound))) {
+      bound = page.resume;
+    }
+    items.insert(items.end(), (page.*accessors.list).begin(), (page.*accessors.list).end());
+  }
+  std::sort(items.begin(), items.end(), [&](const Each& left, const Each& right) {
+    return comes_before(left.*accessors.position, right.*accessors.position);
+  });
+  const auto first_excess = std::find_if(items.begin(), items.end(), [&](const Each& each) {
+    return !bound.empty() && comes_before(bound, each.*accessors.position);
+  });
+  items.erase(first_excess, items.end());
+  merged.resume = bound;
+  uint64_t bytes = 0;
+  for (size_t at = 0; at < items.size(); ++at) {
+    if (at == page_limits.items_max || bytes >= page_limits.bytes_max) {
+      items.resize(at);
+      merged.resume = items.back().*accessors.position;
+      break;
+    }
+    bytes += (items[at].*accessors.position).size() + value_of(items[at]).size();
+  }
+  return merged;
+}
+
+// Tells gather_pages() how to decode, merge and encode the pages that the groups return.
+template <class Whole, class Each>
+struct PageCodec {
+  using Page = Whole;
+  void decode(const std::string& bytes, Whole& page, Status& failure) const {
+    (void)decode_part(bytes, page, failure);
+  }
+  [[nodiscard]] Whole merge(std::vector<Whole> pages) const {
+    return merge_pages(bounds, std::move(pages), accessors);
+  }
+  void encode(const Whole& page, std::string& out) const { kv::encode(Answer(page), out); }
+
+  PageLimits bounds;
+  PageAccessors<Whole, Each> accessors;
+};
+
+// Merges the status of an index in one group into the list for the whole keyspace. The entry counts
+// are summed. The index is "ready" only if it is ready in all groups, and it is "failed" if it has
+// failed in any group, even while others are still building.
+void merge_index_status(const IndexList::Index& part, IndexList& list) {
+  const auto found =
+      std::find_if(list.indexes.begin(), list.indexes.end(),
+                   [&](const IndexList::Index& index) { return index.name == part.name; });
+  if (found == list.indexes.end()) {
+    list.indexes.push_back(part);
+    return;
+  }
+  found->entries += part.entries;
+  const auto distance = [](IndexStage stage) {
+    if (stage == IndexStage::kReady) {
+      return 0;
+    }
+    if (stage == IndexStage::kBuilding) {
+      return 1;
+    }
+    return 2;
+  };
+  if (distance(part.stage) > distance(found->stage)) {
+    found->stage = part.stage;
+    found->cursor = part.cursor;
+  }
+}
+
+// True if the prefix contains a complete hash tag, so that all keys with it share one slot.
+bool has_complete_hash_tag(std::string_view prefix) {
+  const size_t open = prefix.find('{');
+  const size_t close = open == std::string_view::npos ? open : prefix.find('}', open + 1);
+  return close != std::string_view::npos && close > open + 1;
+}
+
+}  // namespace
+
+// Collects the answers to a command that was split across groups, and calls `done` after the last.
+// If only some groups succeeded, the error tells the client that the command was partly applied.
+template <class Verb>
+struct Api::FanOut {
+  using T = typename Verb::Answer;
+
+  void on_part(const Result<T>& part, const AnswerOrigin& part_origin) {
+    const Status& status = part.status();
+    ASSERT(groups_left > 0);
+    if (status.ok()) {
+      ++succeeded;
+      add(*part, sum);
+      if (failure.ok()) {
+        merge_origin(part_origin, origin);
+      }
+    } else if (failure.ok() || info_of(failure.code()).retry == RetrySafety::kNo ||
+               status.code() == Code::kUnknownOutcome) {
+      failure = status;
+      origin = part_origin;
+    }
+    if (--groups_left > 0) {
+      return;
+    }
+    if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
+      // The batch was partly applied. A permanent error keeps its code, since a retry would fail
+      // again. Any other error becomes kUnknownOutcome, since a retry can complete the batch.
+      const bool is_final = info_of(failure.code()).retry == RetrySafety::kNo;
+      if (is_final) {
+        failure =
+            failure.with_message(failure.message() + "; the batch was applied in only some groups");
+      } else {
+        failure = with_code(failure, Code::kUnknownOutcome,
+                            "only part of the batch was applied: " +
+                                std::string(info_of(failure.code()).name) + ": ");
+      }
+    }
+    done(value_or_failure(failure, sum), origin);
+  }
+
+  DoneOf<Verb> done;
+  size_t groups_left = 0;
+  size_t succeeded = 0;
+  Status failure;
+  T sum;
+  AnswerOrigin origin;
+};
+
+template <class Verb>
+void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
+                      DoneOf<Verb> done) {
+  ASSERT(!parts.empty());
+  if (parts.size() > 1 && !options.fence.none()) {
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    return;
+  }
+  WriteOptions part_options = options;
+  if (parts.size() > 1 && !options.key.none()) {
+    // Each group deduplicates on its own. To detect a different batch that reuses the idempotency
+    // key, record the key in every group of the keyspace. A group that this batch does not write to
+    // gets a no-op (an empty SweepDeleted) that carries the key.
+    //
+    // A split batch records a value derived from the idempotency key. The original value could
+    // clash with the record that an earlier, unsplit batch has left in just one group.
+    part_options.key = options.key.for_epoch(UINT64_MAX);
+    for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
+      if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
+        send_control(group, SweepDeleted{.limit = 0},
+                     {.key = part_options.key, .timeout = part_options.timeout},
+                     [](const Result<AdminResult>&, const AnswerOrigin&) {});
+      }
+    }
+  }
+  auto fan_out = std::make_shared<FanOut<Verb>>();
+  fan_out->done = std::move(done);
+  fan_out->groups_left = parts.size();
+  for (const auto& [group, part] : parts) {
+    propose(group, as_validated(part), part_options,
+            [fan_out](const auto& answer, const AnswerOrigin& origin) {
+              fan_out->on_part(answer, origin);
+            });
+  }
+}
+
+bool Api::reduces_size(GroupId group, Validated<Put> command) {
+  const LocalReadView view =
+      proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
+  const State* const state = machine_cast<State>(view.machine);
+  if (state == nullptr) {
+    return false;
+  }
+  const Item before = state->get_additional({command->keyspace, command->key, false}, view.now);
+  return before.found() && command->value.size() <= before.value_bytes;
+}
+
+// A request that the cache service sends carries the version of the cache settings by which it was
+// routed (state/routing.h). Returns true if this node's replica of `group` has the same version.
+// REQUIRES: that replica may serve reads.
+bool Api::is_routing_current(GroupId group, const RoutingHeader& routing) {
+  const AnyMachine* const owner =
+      proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
+  return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
+}
+
+void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  std::map<GroupId, PutMany> parts;
+  for (const PutMany::Item& item : command.items) {
+    PutMany& part = parts[group_of(command.keyspace, item.key)];
+    part.keyspace = command.keyspace;
+    part.if_all_absent = command.if_all_absent;
+    part.items.push_back(item);
+  }
+  if (command.if_all_absent && parts.size() > 1) {
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    return;
+  }
+  split_write<PutMany>({parts.begin(), parts.end()}, options, std::move(done));
+}
+
+template <class Verb>
+void Api::split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done) {
+  if (!admit(command, options.caller, done)) {
+    return;
+  }
+  Verb without_keys = command;
+  without_keys.keys.clear();
+  std::map<GroupId, Verb> parts;
+  for (const std::string_view key : command.keys) {
+    const GroupId group = group_of(command.keyspace, key);
+    parts.try_emplace(group, without_keys).first->second.keys.push_back(key);
+  }
+  split_write<Verb>({parts.begin(), parts.end()}, options, std::move(done));
+}
+
+void Api::delete_many(const DeleteMany& command, const WriteOptions& options,
+                      DoneOf<DeleteMany> done) {
+  split_keys(command, options, std::move(done));
+}
+
+void Api::touch_many(const TouchMany& command, const WriteOptions& options,
+                     DoneOf<TouchMany> done) {
+  split_keys(command, options, std::move(done));
+}
+
+template <class Verb>
+void Api::broadcast_to_range(const Verb& command, const Range& range, const WriteOptions& options,
+                             DoneOf<Verb> done) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  std::vector<std::pair<GroupId, Verb>> parts;
+  for (const GroupId group : groups_of(command.keyspace, range)) {
+    parts.emplace_back(group, command);
+  }
+  split_write<Verb>(std::move(parts), options, std::move(done));
+}
+
+void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
+                       DoneOf<DeleteRange> done) {
+  broadcast_to_range(command, command.range, options, std::move(done));
+}
+
+void Api::reset_fence(const ResetFence& command, const WriteOptions& options,
+                      DoneOf<ResetFence> done) {
+  broadcast_to_range(command, {}, options, std::move(done));
+}
+
+void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done) {
+  const auto checked = admit(command, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  GroupId group;
+  bool is_one_group = true;
+  const auto add_key = [&](std::string_view key) {
+    const GroupId key_group = group_of(command.keyspace, key);
+    is_one_group = is_one_group && (group.none() || group == key_group);
+    group = key_group;
+  };
+  for (const Compare& compare : command.compares) {
+    add_key(compare.key);
+  }
+  for (const auto* ops : {&command.then, &command.otherwise}) {
+    for (const Txn::Op& op : *ops) {
+      std::visit([&](const auto& fields) { add_key(fields.key); }, op);
+    }
+  }
+  if (!is_one_group) {
+    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    return;
+  }
+  propose(group, *checked, options, std::move(done));
+}
+
+void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetMany> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  std::map<GroupId, GetMany> parts;
+  // For each key: its group, and its position in the query that goes to that group.
+  std::vector<std::pair<GroupId, size_t>> positions;
+  positions.reserve(query.keys.size());
+  for (const std::string_view key : query.keys) {
+    const GroupId group = group_of(query.keyspace, key);
+    GetMany& part = parts[group];
+    part.keyspace = query.keyspace;
+    part.with_values = query.with_values;
+    positions.emplace_back(group, part.keys.size());
+    part.keys.push_back(key);
+  }
+  auto gathered = std::make_shared<GatheredAnswers>(parts.size());
+  std::vector<GroupId> groups;
+  for (const auto& [group, part] : parts) {
+    groups.push_back(group);
+  }
+  gathered->finish = [groups, positions = std::move(positions),
+                      done = std::move(done)](GatheredAnswers& it) mutable {
+    std::map<GroupId, GetManyResult> by_group;
+    for (size_t at = 0; at < groups.size() && it.failure.ok(); ++at) {
+      (void)decode_part(it.answers[at], by_group[groups[at]], it.failure);
+    }
+    GetManyResult items;
+    size_t bytes = 0;  // the response limit also applies to the sum of all groups
+    for (const auto& [group, number] : positions) {
+      if (it.failure.ok() && number >= by_group[group].items.size()) {
+        it.failure = Status(Code::kCorrupted, "the response of a group has too few items");
+      }
+      if (it.failure.ok()) {
+        items.items.push_back(by_group[group].items[number]);
+        bytes += items.items.back().value.size();
+      }
+      if (it.failure.ok() && bytes > limits::kRequestBytesMax) {
+        it.failure = Status(Code::kTooLarge, kTooManyBytes);
+      }
+    }
+    done(value_or_failure(it.failure, std::move(items)), it.origin);
+  };
+  // `merge` is called if the collected answers grow too large. Unlike a scan, get_many cannot
+  // return a partial result, so the answers are freed and the request fails.
+  gathered->merge = [](GatheredAnswers& it) {
+    it.failure = Status(Code::kTooLarge, kTooManyBytes);
+    std::vector<std::string>(it.answers.size()).swap(it.answers);
+    it.bytes = 0;
+  };
+  size_t at = 0;
+  for (const auto& [group, part] : parts) {
+    gather(proposer_, as_validated(part), options, gathered, {at++, group});
+  }
+}
+
+void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, query.range);
+  if (groups.size() == 1) {
+    send_query(groups.front(), *checked, options, std::move(done));
+    return;
+  }
+  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
+  gather_pages(PageCodec<ScanPage, Item>{page_limits_of(query), {&ScanPage::items, &Item::key}},
+               page_callback(std::move(done)), *gathered);
+  for (size_t at = 0; at < groups.size(); ++at) {
+    gather(proposer_, *checked, options, gathered, {at, groups[at]});
+  }
+}
+
+// ---- indexes -----------------------------------------------------------------------------------
+
+void Api::create_index(const CreateIndex& command, const WriteOptions& options,
+                       DoneOf<CreateIndex> done) {
+  if (command.unique && groups_of(command.keyspace, {}).size() > 1) {
+    done(Status(Code::kInvalidArgument, "a unique index requires a keyspace with one partition"),
+         {});
+    return;
+  }
+  broadcast_to_range(command, {}, options, std::move(done));
+}
+
+void Api::drop_index(const DropIndex& command, const WriteOptions& options,
+                     DoneOf<DropIndex> done) {
+  broadcast_to_range(command, {}, options, std::move(done));
+}
+
+void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
+  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
+  gathered->finish = [done = std::move(done)](GatheredAnswers& it) mutable {
+    IndexList list;
+    for (size_t at = 0; at < it.answers.size() && it.failure.ok(); ++at) {
+      IndexList part;
+      if (decode_part(it.answers[at], part, it.failure)) {
+        for (const IndexList::Index& index : part.indexes) {
+          merge_index_status(index, list);
+        }
+      }
+    }
+    done(value_or_failure(it.failure, std::move(list)), it.origin);
+  };
+  for (size_t at = 0; at < groups.size(); ++at) {
+    gather(proposer_, *checked, options, gathered, {at, groups[at]});
+  }
+}
+
+void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
+  if (groups.size() == 1) {
+    send_query(groups.front(), *checked, options, std::move(done));
+    return;
+  }
+  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
+  gather_pages(
+      PageCodec<FindResult, IndexHit>{page_limits_of(query), {&FindResult::hits, &IndexHit::place}},
+      page_callback(std::move(done)), *gathered);
+  for (size_t at = 0; at < groups.size(); ++at) {
+    gather(proposer_, *checked, options, gathered, {at, groups[at]});
+  }
+}
+
+void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done) {
+  const auto checked = admit(query, options.caller, done);
+  if (!checked) {
+    return;
+  }
+  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
+  auto fan_out = std::make_shared<FanOut<Stats>>();
+  fan_out->done = std::move(done);
+  fan_out->groups_left = groups.size();
+  for (const GroupId group : groups) {
+    send_query(group, *checked, options,
+               [fan_out](const Result<KeyspaceUsage>& usage, const AnswerOrigin& origin) {
+                 fan_out->on_part(usage, origin);
+               });
+  }
+}
+
+void Api::stats_of(GroupId group, const Stats& query, const ReadOptions& options,
+                   DoneOf<Stats> done) {
+  query_group(group, query, options, std::move(done));
+}
+
+void Api::changes(GroupId group, const Changes& query, const ReadOptions& options,
+                  DoneOf<Changes> done) {
+  query_group(group, query, options, std::move(done));
+}
+
+void Api::read_change_feed(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
+                           DoneOf<ReadChangeFeed> done) {
+  query_group(group, query, {options.mode, options.timeout}, std::move(done));
+}
+
+template <class Verb>
+void Api::query_group(GroupId group, const Verb& query, const ReadOptions& options,
+                      DoneOf<Verb> done) {
+  if (const auto checked = admit(query, options.caller, done)) {
+    send_query(group, *checked, options, std::move(done));
+  }
+}
+
+void Api::set_partitions(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
+  if (!partitions.empty()) {
+    partitions_[keyspace] = partitions;
+    if (keyspace.none()) {
+      home_group_ = partitions.size() == 1 ? partitions.front() : GroupId();
+    }
+  }
+}
+
+bool Api::has_absolute_expiry(const PutMany& command) {
+  return std::ranges::any_of(command.items, [](const PutMany::Item& item) {
+    return item.lifetime.kind() == Expiration::Kind::kUntil;
+  });
+}
+
+void Api::insert_fingerprint(RedisBatch batch, size_t at, std::string& body) {
+  batch.level = state::kFirstLevel;
+  batch.is_clock_skewed = false;
+  std::string original = body.substr(at);
+  encode(batch, original);
+  state::BatchCommand command;
+  command.service = ServiceId::kKv;
+  command.body = original;
+  body.insert(at, state::begin_substitute(command));
+}
+
+void Api::send_control(GroupId group, const Command& command, const WriteOptions& options,
+                       DoneOf<SetKeyspace> done) {
+  if (const Status status = check(command); !status.ok()) {
+    return done(status, {});
+  }
+  std::string body;
+  const uint8_t level = encode(command, body);
+  send<AdminResult>(group, {body, level}, options, std::move(done));
+}
+
+GroupId Api::group_in(KeyspaceId keyspace, std::string_view key) const {
+  return group_of_slot(keyspace, slot_of(key));
+}
+
+GroupId Api::only_group_of(KeyspaceId keyspace) const {
+  if (keyspace.none() && !home_group_.none()) {
+    return home_group_;
+  }
+  const auto found = partitions_.find(parent_keyspace(keyspace));
+  const size_t count = found == partitions_.end() ? proposer_.groups() : found->second.size();
+  if (count != 1) {
+    return GroupId();
+  }
+  return group_of_slot(keyspace, 0);
+}
+
+// Each partition of a keyspace owns one contiguous range of hash slots.
+GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
+  const auto found = partitions_.find(parent_keyspace(keyspace));
+  if (found == partitions_.end()) {
+    return proposer_.group_of_slot(slot);
+  }
+  return found->second[slot * found->second.size() / kSlots];
+}
+
+std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) const {
+  if (has_complete_hash_tag(range.begin) && range.end == prefix_end(range.begin)) {
+    return {group_of(keyspace, range.begin)};
+  }
+  if (const auto found = partitions_.find(parent_keyspace(keyspace)); found != partitions_.end()) {
+    const std::set<GroupId> distinct(found->second.begin(), found->second.end());
+    return {distinct.begin(), distinct.end()};
+  }
+  std::vector<GroupId> groups;
+  for (uint32_t number = 1; number <= proposer_.groups(); ++number) {
+    groups.emplace_back(number);
+  }
+  return groups;
+}
+
+// ---- Redis commands -----------------------------------------------------------------------------
+
+Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Command& command,
+                   redis::Arguments arguments) {
+  if ((command.flags & redis::kInternal) != 0) {
+    return Status(Code::kInvalidArgument, "there is no such command");
+  }
+  if (caller == nullptr) {
+    return Status::success();
+  }
+  const Caller::AccessScope scope{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  if ((command.flags & redis::kDangerous) != 0 &&
+      !caller->is_allowed(rights::kDangerous, scope, "")) {
+    return permission_error(*caller, command.name, "");
+  }
+  redis::KeyUses uses;
+  command.add_keys(arguments, uses);
+  if ((command.flags & redis::kAllKeys) != 0) {
+    uses.push_back({"", command.may_change() ? rights::kWrite : rights::kRead});
+  }
+  for (const redis::KeyUse& use : uses) {
+    if (use.rights != 0 && !caller->is_allowed(use.rights, scope, use.key)) {
+      return permission_error(*caller, command.name, use.key);
+    }
+  }
+  // Even for a command without keys, the caller must have at least one grant in the keyspace. If
+  // the check above has passed for some key, such a grant exists and need not be looked up.
+  const bool lacks_any_grant =
+      std::ranges::all_of(uses, [](const redis::KeyUse& use) { return use.rights == 0; }) &&
+      caller->grants_in(scope).empty();
+  if (lacks_any_grant) {
+    return permission_error(*caller, command.name, "");
+  }
+  return Status::success();
+}
+
+redis::ClientAccess Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
+                                   bool with_grants) const {
+  const auto found = partitions_.find(parent_keyspace(keyspace));
+  const auto shares =
+      found == partitions_.end() ? proposer_.groups() : static_cast<uint32_t>(found->second.size());
+  const uint32_t share = partition_of_slot(slot, shares);
+  redis::ClientAccess access{.first_slot = first_slot_of(share, shares),
+                             .end_slot = first_slot_of(share + 1, shares)};
+  if (caller == nullptr) {
+    return access;
+  }
+  const Caller::AccessScope scope{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  access.is_limited = !caller->is_allowed(redis::kReadWrite, scope, "");
+  if (with_grants) {
+    access.user = caller->name();
+    access.denied = caller->denied_categories(scope);
+    for (const Caller::Grant* const grant : caller->grants_in(scope)) {
+      access.grants.push_back({grant->prefix, grant->rights});
+    }
+  } else if (access.is_limited && caller->is_allowed(rights::kRead, scope, "")) {
+    access.grants.push_back({"", rights::kRead});  // SORT checks for read access to all keys
+  }
+  return access;
+}
+
+void Api::propose_request(GroupId group, const TranslatedRequest& request,
+                          const WriteOptions& options,
+                          UniqueFunction<void(const TranslatedResult&, const AnswerOrigin&)> done) {
+  const RedisTranslator operations(request);
+  run(group, operations.batch(), options,
+      [decoder = operations.decoder(), done = std::move(done)](
+          const Result<RedisBatchResult>& result, const AnswerOrigin& origin) mutable {
+        done(result.ok() ? decoder.decode(*result) : TranslatedResult(result.status()), origin);
+      });
+}
+
+void Api::run_query(GroupId group, const RedisBatch& query, const ReadOptions& options,
+                    DoneOf<RedisBatch> done) {
+  if (const auto checked = admit(query, nullptr, done)) {
+    send_query(group, *checked, options, std::move(done));
+  }
+}
+
+void Api::renew_subscriptions(GroupId group, const RenewSubscriptions& query,
+                              DoneOf<RenewSubscriptions> done) {
+  std::string body;
+  encode(Query(query), body);
+  proposer_.heartbeat({.group = group, .service = ServiceId::kKv, .mode = {}, .body = body},
+                      [done = std::move(done)](const Status& status, std::string_view answer,
+                                               const AnswerOrigin& origin) mutable {
+                        done(result_of<AdminResult>(status, answer), origin);
+                      });
+}
+
+}  // namespace quorate::kv

@@ -1,0 +1,531 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/client/keyspaces.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/codec.h"
+#include "base/limits.h"
+#include "base/text.h"
+#include "meta/state.h"
+
+namespace quorate::kv {
+namespace {
+
+constexpr uint8_t kSettingsVersion = 2;  // version 1 lacks compress_above
+
+Status not_found_error(const std::string& name) {
+  return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
+}
+
+Status has_region_error(const std::string& name) {
+  return Status(Code::kPreconditionFailed,
+                "the keyspace has cache settings; remove them first: quorate cache rm " + name);
+}
+
+Status is_database(const std::string& name) {
+  return Status(Code::kInvalidArgument,
+                "'" + name + "' is a database of the keyspace '" + parent_name(name) +
+                    "': it cannot be created, changed or dropped separately from that keyspace");
+}
+
+bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
+
+Keyspace default_keyspace() {
+  Keyspace keyspace;
+  keyspace.name = kDefaultKeyspace;
+  keyspace.settings.stage = KeyspaceSettings::LifecycleStage::kReady;
+  keyspace.settings.revision = 0;
+  return keyspace;
+}
+
+Result<Keyspace> from_catalog_object(const meta::CatalogObject& object) {
+  Result<KeyspaceSettings> settings = decode_settings(object.options);
+  RETURN_IF_ERROR(settings);
+  Keyspace keyspace;
+  keyspace.name = object.name;
+  keyspace.object = object.id;
+  keyspace.settings = *settings;
+  keyspace.created_at = object.created_at;
+  if (!is_default(object.name) && object.id > kBeforeDatabases) {
+    return Status(Code::kQuotaExceeded, "all keyspace ids are used up");
+  }
+  if (!is_default(object.name)) {
+    keyspace.id = KeyspaceId(static_cast<uint32_t>(object.id));
+    keyspace.partitions = object.partitions;
+  }
+  return keyspace;
+}
+
+Status check_name(const std::string& name) {
+  const auto is_valid_char = [](char c) {
+    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' ||
+           c == '_' || c == '.';
+  };
+  if (name.empty() || name.size() > limits::kNameBytesMax ||
+      !std::all_of(name.begin(), name.end(), is_valid_char)) {
+    return Status(Code::kInvalidArgument,
+                  "a keyspace name must have 1 to 255 letters, digits, '-', '_' and '.'");
+  }
+  return Status::success();
+}
+
+uint64_t quota_per_group(uint64_t quota, size_t groups) { return (quota + groups - 1) / groups; }
+
+void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& settings) {
+  settings.keys_max = requested.keys_max.value_or(settings.keys_max);
+  settings.bytes_max = requested.bytes_max.value_or(settings.bytes_max);
+  settings.compress_above = requested.compress_above.value_or(settings.compress_above);
+}
+
+meta::ChangeObject make_change_object(const Keyspace& keyspace) {
+  meta::ChangeObject change;
+  change.kind = ServiceId::kKv;
+  change.name = keyspace.name;
+  change.id = keyspace.object;
+  change.expected = encode(keyspace.settings);
+  return change;
+}
+
+// The meta group stores each keyspace as a generic object in its catalogue. This converts the
+// object in a response of that group to a Keyspace.
+Result<Keyspace> from_catalog_object(const meta::Answer& answer) {
+  RETURN_IF_ERROR(answer);
+  const auto* found = std::get_if<meta::ObjectFound>(&*answer);
+  if (found == nullptr) {
+    return Status(Code::kCorrupted, "unexpected response type");
+  }
+  return from_catalog_object(found->object);
+}
+
+}  // namespace
+
+std::string name_of_database(uint32_t number, std::string_view keyspace) {
+  if (number == 0) {
+    return std::string(keyspace);
+  }
+  return (is_default(keyspace) ? "db" : std::string(keyspace) + ":db") + std::to_string(number);
+}
+
+redis::DbIndex parse_database_name(std::string_view name) {
+  name.remove_prefix(name.find(':') + 1);  // npos + 1 is 0
+  redis::DbIndex db = 0;
+  const bool is_database_name = name.starts_with("db") && !name.starts_with("db0") &&
+                                parse_whole_number(name.substr(2), db) && db < redis::kDatabases;
+  return is_database_name ? db : 0;
+}
+
+std::string parent_name(std::string_view name) {
+  if (parse_database_name(name) == 0) {
+    return std::string(name);
+  }
+  const size_t colon = name.find(':');
+  return std::string(colon == std::string_view::npos ? kDefaultKeyspace : name.substr(0, colon));
+}
+
+std::string encode(const KeyspaceSettings& settings) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u8(kSettingsVersion);
+  writer.u8(static_cast<uint8_t>(settings.stage));
+  writer.varint(settings.revision);
+  writer.varint(settings.keys_max);
+  writer.varint(settings.bytes_max);
+  writer.varint(settings.compress_above);
+  return bytes;
+}
+
+Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
+  Reader reader(bytes);
+  KeyspaceSettings settings;
+  const uint8_t version = reader.u8();
+  const uint8_t stage = reader.u8();
+  settings.stage = static_cast<KeyspaceSettings::LifecycleStage>(stage);
+  settings.revision = reader.varint();
+  settings.keys_max = reader.varint();
+  settings.bytes_max = reader.varint();
+  if (version == kSettingsVersion) {
+    settings.compress_above = reader.varint();
+  }
+  if (!reader.done() || version == 0 || version > kSettingsVersion ||
+      stage > static_cast<uint8_t>(KeyspaceSettings::LifecycleStage::kDropping)) {
+    return Status(Code::kCorrupted, "cannot decode the settings of a keyspace");
+  }
+  return settings;
+}
+
+// ---- reading -----------------------------------------------------------------------------------
+
+std::optional<Keyspace> Keyspaces::find_locally(const std::string& name) const {
+  const LocalReadView view =
+      proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
+  const auto* const state = machine_cast<meta::State>(view.machine);
+  std::optional<meta::CatalogObject> object;
+  if (state != nullptr) {
+    object = state->object(ServiceId::kKv, name);
+  }
+  if (!object.has_value()) {
+    return std::nullopt;
+  }
+  Result<Keyspace> keyspace = from_catalog_object(*object);
+  if (!keyspace.ok()) {
+    return std::nullopt;
+  }
+  return std::move(*keyspace);
+}
+
+std::optional<KeyspaceId> Keyspaces::resolve_locally(const std::string& name) {
+  const redis::DbIndex db = parse_database_name(name);
+  const std::string parent = parent_name(name);
+  if (is_default(parent)) {
+    return keyspace_of(KeyspaceId(), db);
+  }
+  const std::optional<Keyspace> local = find_locally(parent);
+  if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kReady) {
+    return std::nullopt;
+  }
+  api_.set_partitions(local->id, local->partitions);
+  return keyspace_of(local->id, db);
+}
+
+void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
+  if (const std::optional<KeyspaceId> cached_id = resolve_locally(name)) {
+    done({}, *cached_id);
+    return;
+  }
+  const redis::DbIndex db = parse_database_name(name);
+  const auto finish = std::make_shared<Done<Keyspace>>(
+      [db, done = std::move(done)](const Status& status, const Keyspace& keyspace) mutable {
+        done(status, keyspace_of(keyspace.id, db));
+      });
+  find_in_catalog(
+      parent_name(name),
+      [this, finish, is_internal](const Status& status, Keyspace found) {
+        // Internal work does not finish a change of the settings, which the node might refuse.
+        if (is_internal && found.settings.stage == KeyspaceSettings::LifecycleStage::kSettling) {
+          found.settings.stage = KeyspaceSettings::LifecycleStage::kReady;
+        }
+        if (status.ok()) {
+          finish_resolve(found, finish);
+        } else {
+          (*finish)(status, {});
+        }
+      },
+      is_internal);
+}
+
+void Keyspaces::finish_resolve(const Keyspace& found, const Shared& done) {
+  switch (found.settings.stage) {
+    case KeyspaceSettings::LifecycleStage::kReady:
+      api_.set_partitions(found.id, found.partitions);
+      (*done)({}, found);
+      return;
+    case KeyspaceSettings::LifecycleStage::kSettling: apply_settings(found, done); return;
+    case KeyspaceSettings::LifecycleStage::kDropping: break;
+  }
+  (*done)(not_found_error(found.name), {});
+}
+
+void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
+  if (const redis::DbIndex db = parse_database_name(name); db != 0) {
+    return find_in_catalog(
+        parent_name(name),
+        [name, db, done = std::move(done)](const Status& status, const Keyspace& parent) mutable {
+          done(status, {.name = name,
+                        .id = keyspace_of(parent.id, db),
+                        .partitions = parent.partitions,
+                        .settings = parent.settings});
+        });
+  }
+  find_in_catalog(name, std::move(done));
+}
+
+void Keyspaces::find_in_catalog(const std::string& name, Done<Keyspace> done, bool is_internal) {
+  meta_.query(
+      meta::GetObject{ServiceId::kKv, name}, {},
+      [name, done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
+        Result<Keyspace> found = from_catalog_object(answer);
+        if (found.ok()) {
+          done({}, *found);
+        } else if (found.status().code() != Code::kNotFound) {
+          done(found.status(), {});
+        } else if (is_default(name)) {
+          done({}, default_keyspace());
+        } else {
+          done(not_found_error(name), {});
+        }
+      },
+      is_internal);
+}
+
+void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage> done,
+                     ReadMode mode) {
+  meta_.query(
+      meta::ListObjects{ServiceId::kKv, after, limit}, mode,
+      [after, done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
+        const auto* found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
+        if (found == nullptr) {
+          if (answer.ok()) {
+            done(Status(Code::kCorrupted, "unexpected response type"), {});
+          } else {
+            done(answer.status(), {});
+          }
+          return;
+        }
+        KeyspacePage list{.keyspaces = {}, .more = found->more};
+        // The default keyspace exists even if it was never stored. Insert it in sort order.
+        bool has_default = after >= kDefaultKeyspace;
+        for (const meta::CatalogObject& object : found->objects) {
+          if (!has_default && object.name >= kDefaultKeyspace) {
+            has_default = true;
+            if (!is_default(object.name)) {
+              list.keyspaces.push_back(default_keyspace());
+            }
+          }
+          if (Result<Keyspace> keyspace = from_catalog_object(object); keyspace.ok()) {
+            list.keyspaces.push_back(std::move(*keyspace));
+          }
+        }
+        if (!has_default && !found->more) {
+          list.keyspaces.push_back(default_keyspace());
+        }
+        done({}, list);
+      });
+}
+
+// ---- create, change ----------------------------------------------------------------------------
+
+void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done) {
+  const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
+  Status error = parse_database_name(create_request.name) != 0 ? is_database(create_request.name)
+                                                               : check_name(create_request.name);
+  if (error.ok() && is_default(create_request.name)) {
+    error = Status(Code::kAlreadyExists, "the default keyspace always exists");
+  }
+  if (error.ok() &&
+      (create_request.partitions == 0 || create_request.partitions > proposer_.groups())) {
+    error = Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
+                                               std::to_string(proposer_.groups()) +
+                                               " partitions, at most one per Raft group");
+  }
+  if (!error.ok()) {
+    (*shared)(error, {});
+    return;
+  }
+  const std::optional<Keyspace> local = find_locally(create_request.name);
+  if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kDropping) {
+    create_object(create_request, shared);
+    return;
+  }
+  // A keyspace of this name is still being dropped, perhaps by a client that has crashed. Finish
+  // that drop first.
+  drop(create_request.name, [this, create_request, shared](const Status& status, const Keyspace&) {
+    if (status.ok() || status.code() == Code::kNotFound) {
+      create_object(create_request, shared);
+    } else {
+      (*shared)(status, {});
+    }
+  });
+}
+
+void Keyspaces::create_object(const CreateRequest& create_request, const Shared& done) {
+  KeyspaceSettings settings;
+  apply_update(create_request.requested, settings);
+  meta_.apply(
+      meta::CreateObject{ServiceId::kKv, create_request.name, create_request.partitions,
+                         encode(settings)},
+      [this, done](const meta::Answer& answer, const AnswerOrigin&) {
+        Result<Keyspace> created = from_catalog_object(answer);
+        if (!created.ok()) {
+          (*done)(created.status(), {});
+        } else {
+          apply_settings(*created, done);
+        }
+      },
+      Duration::seconds(10), create_request.key);
+}
+
+void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
+                       Done<Keyspace> done) {
+  if (parse_database_name(name) != 0) {
+    return done(is_database(name), {});
+  }
+  const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
+  find(name, [this, requested, shared](const Status& status, const Keyspace& found) {
+    if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
+      if (status.ok()) {
+        (*shared)(not_found_error(found.name), {});
+      } else {
+        (*shared)(status, {});
+      }
+      return;
+    }
+    KeyspaceSettings settings = found.settings;
+    settings.stage = KeyspaceSettings::LifecycleStage::kSettling;
+    ++settings.revision;
+    apply_update(requested, settings);
+    store_settings(found, settings,
+                   [this, shared](const Status& write_status, const Keyspace& changed) {
+                     if (write_status.ok()) {
+                       apply_settings(changed, shared);
+                     } else {
+                       (*shared)(write_status, {});
+                     }
+                   });
+  });
+}
+
+void Keyspaces::store_settings(const Keyspace& keyspace, const KeyspaceSettings& settings,
+                               Done<Keyspace> done) {
+  auto finish = [done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
+    Result<Keyspace> stored = from_catalog_object(answer);
+    if (stored.ok()) {
+      done({}, *stored);
+    } else {
+      done(stored.status(), {});
+    }
+  };
+  if (keyspace.object == 0) {  // the default keyspace is catalogued on its first change
+    meta_.apply(meta::CreateObject{ServiceId::kKv, keyspace.name, 1, encode(settings)},
+                std::move(finish));
+    return;
+  }
+  meta::ChangeObject change = make_change_object(keyspace);
+  change.options = encode(settings);
+  meta_.apply(change, std::move(finish));
+}
+
+void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
+  api_.set_partitions(keyspace.id, keyspace.partitions);
+  const size_t groups = api_.groups_of(keyspace.id, {}).size();
+  const SetKeyspace command{.keyspace = keyspace.id,
+                            .revision = keyspace.settings.revision,
+                            .keys_max = quota_per_group(keyspace.settings.keys_max, groups),
+                            .bytes_max = quota_per_group(keyspace.settings.bytes_max, groups)};
+  const SetCompression compression{.keyspace = keyspace.id,
+                                   .revision = keyspace.settings.revision,
+                                   .above = keyspace.settings.compress_above};
+  broadcast(keyspace, command, [this, keyspace, compression, done](const Status& broadcast_status) {
+    if (!broadcast_status.ok()) {
+      (*done)(broadcast_status, {});
+      return;
+    }
+    broadcast(keyspace, compression, [this, keyspace, done](const Status& status) {
+      if (status.ok()) {
+        finish_applying_settings(keyspace, done);
+      } else {
+        (*done)(status, {});
+      }
+    });
+  });
+}
+
+void Keyspaces::finish_applying_settings(const Keyspace& keyspace, const Shared& done) {
+  KeyspaceSettings settings = keyspace.settings;
+  settings.stage = KeyspaceSettings::LifecycleStage::kReady;
+  store_settings(keyspace, settings,
+                 [this, name = keyspace.name, done](const Status& status, const Keyspace& ready) {
+                   if (status.code() != Code::kPreconditionFailed) {
+                     (*done)(status, ready);
+                     return;
+                   }
+                   // Another client has already stored the same or newer settings. Return those.
+                   find(name,
+                        [done](const Status& found, const Keyspace& now) { (*done)(found, now); });
+                 });
+}
+
+// ---- drop --------------------------------------------------------------------------------------
+
+void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
+  if (parse_database_name(name) != 0) {
+    return done(is_database(name), {});
+  }
+  const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
+  if (is_default(name)) {
+    (*shared)(Status(Code::kInvalidArgument,
+                     "the default keyspace cannot be dropped; delete its keys instead"),
+              {});
+    return;
+  }
+  find(name, [this, shared](const Status& status, const Keyspace& found) {
+    if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
+      if (status.ok()) {
+        finish_drop(found, shared);
+      } else {
+        (*shared)(status, {});
+      }
+      return;
+    }
+    // Refuse the drop while the cache service has settings for this keyspace. The cache would go on
+    // serving and saving the keyspace's values.
+    meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
+                [this, found, shared](const meta::Answer& region, const AnswerOrigin&) {
+                  if (region.status().code() == Code::kNotFound) {
+                    return begin_drop(found, shared);
+                  }
+                  if (region.ok()) {
+                    (*shared)(has_region_error(found.name), {});
+                  } else {
+                    (*shared)(region.status(), {});
+                  }
+                });
+  });
+}
+
+void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
+  KeyspaceSettings settings = keyspace.settings;
+  settings.stage = KeyspaceSettings::LifecycleStage::kDropping;
+  store_settings(keyspace, settings,
+                 [this, done](const Status& write_status, const Keyspace& dropping) {
+                   if (write_status.ok()) {
+                     finish_drop(dropping, done);
+                   } else {
+                     (*done)(write_status, {});
+                   }
+                 });
+}
+
+void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
+  api_.set_partitions(keyspace.id, keyspace.partitions);
+  broadcast(
+      keyspace, DropKeyspace{keyspace.id}, [this, keyspace, done](const Status& broadcast_status) {
+        if (!broadcast_status.ok()) {
+          (*done)(broadcast_status, {});
+          return;
+        }
+        meta::ChangeObject change = make_change_object(keyspace);
+        change.remove = true;
+        meta_.apply(change, [keyspace, done](const meta::Answer& answer, const AnswerOrigin&) {
+          const bool is_gone = answer.ok() || answer.status().code() == Code::kNotFound;
+          (*done)(is_gone ? Status() : answer.status(), keyspace);
+        });
+      });
+}
+
+// Sends an idempotent command to every group of the keyspace. Reports the first failure, if any.
+void Keyspaces::broadcast(const Keyspace& keyspace, const Command& command,
+                          UniqueFunction<void(const Status&)> done) {
+  struct FanOut {
+    size_t groups_left = 0;
+    Status failure;
+    UniqueFunction<void(const Status&)> done;
+  };
+  const std::vector<GroupId> groups = api_.groups_of(keyspace.id, {});
+  const auto fan_out = std::make_shared<FanOut>();
+  fan_out->groups_left = groups.size();
+  fan_out->done = std::move(done);
+  for (const GroupId group : groups) {
+    api_.send_control(group, command, {},
+                      [fan_out](const Result<AdminResult>& result, const AnswerOrigin&) {
+                        if (!result.ok() && fan_out->failure.ok()) {
+                          fan_out->failure = result.status();
+                        }
+                        if (--fan_out->groups_left == 0) {
+                          fan_out->done(fan_out->failure);
+                        }
+                      });
+  }
+}
+
+}  // namespace quorate::kv

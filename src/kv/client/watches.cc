@@ -1,0 +1,330 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/client/watches.h"
+
+#include <algorithm>
+#include <deque>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "base/text.h"
+
+namespace quorate::kv {
+namespace {
+
+// The maximum number and total size of the changes that a watch delivers at once (a page), so that
+// catching up does not block the event loop. JSON escaping can make a page six times larger, and
+// the result must still fit into the buffer of an HTTP stream.
+constexpr uint64_t kPageItems = 256;
+constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
+constexpr size_t kChangeBytes = 100;  // overhead of a change, besides its strings
+// A watch that covers more than this many groups gets proportionally smaller pages. The reason is
+// that each change is sent with a cursor, whose length grows with the number of groups.
+constexpr uint64_t kPlacesOfFullPage = 64;
+// The minimum interval between two queries to a group's leader.
+constexpr Duration kLeaderAskPause = Duration::millis(100);
+
+Status compacted_error(GroupId group, Revision begin) {
+  return Status(Code::kPreconditionFailed,
+                "compacted: the history of group " + std::to_string(group.value()) +
+                    " begins after revision " + std::to_string(begin.value()) +
+                    "; read the keys again and watch from there");
+}
+
+Status invalid_cursor_error() {
+  return Status(Code::kInvalidArgument,
+                "'after' must be a cursor from an earlier watch, or a revision if all keys of the "
+                "prefix are in one group");
+}
+
+Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspace,
+                                        const std::vector<GroupId>& covered) {
+  using Positions = Watches::Positions;
+  if (const size_t slash = text.find('/'); slash != text.npos) {
+    uint32_t group_number = 0;
+    if (!parse_whole_number(text.substr(0, slash), group_number)) {
+      return invalid_cursor_error();
+    }
+    if (KeyspaceId(group_number) != keyspace) {
+      return Status(Code::kPreconditionFailed,
+                    "compacted: the cursor belongs to a dropped or different keyspace; read the "
+                    "keys again and watch from there");
+    }
+    text.remove_prefix(slash + 1);
+  }
+  uint64_t revision = 0;
+  if (parse_whole_number(text, revision)) {
+    if (covered.size() > 1) {
+      return Result<Positions>(invalid_cursor_error());
+    }
+    return Positions{{covered.front(), Revision(revision)}};
+  }
+  Positions positions;
+  for (size_t begin = 0; begin <= text.size();) {
+    const size_t end = std::min(text.find(',', begin), text.size());
+    const std::string_view part = text.substr(begin, end - begin);
+    const size_t colon = std::min(part.find(':'), part.size());
+    uint64_t group = 0;
+    if (!parse_whole_number(part.substr(0, colon), group) || group > limits::kGroupsMax ||
+        !parse_whole_number(part.substr(std::min(colon + 1, part.size())), revision) ||
+        positions.size() > covered.size()) {
+      return invalid_cursor_error();
+    }
+    positions.push_back({GroupId(static_cast<uint32_t>(group)), Revision(revision)});
+    begin = end + 1;
+  }
+  return positions;
+}
+
+}  // namespace
+
+class Watches::PrefixWatch final : public Watch {
+ public:
+  PrefixWatch(Watches& owner, WatchSpec spec, const std::vector<GroupId>& groups,
+              const std::shared_ptr<Sink>& sink)
+      : Watch(groups, sink),
+        api_(owner.api_),
+        loop_(owner.loop_),
+        spec_(std::move(spec)),
+        sink_(*sink),
+        sources_(groups.size()),
+        groups_starting_(groups.size()) {}
+
+  void query_start_revision(size_t group_index);
+
+  [[nodiscard]] Status permit(const Caller* caller) const override {
+    return kv::permit(caller, Changes{.keyspace = spec_.keyspace, .prefix = spec_.prefix});
+  }
+  [[nodiscard]] bool has_changes(size_t group_index, const LocalReadView& view) const override;
+  [[nodiscard]] Instant advance(size_t group_index, const LocalReadView& view,
+                                Instant now) override;
+
+ private:
+  struct GroupPollState {
+    bool is_query_in_flight = false;  // a query to the leader is in flight
+    bool is_dropped = false;
+    Instant next_query_at = {};
+  };
+
+  [[nodiscard]] Status set_start_revision(GroupRevision& at, const KeyspaceUsage& usage) const;
+  [[nodiscard]] Changes next_page_query(size_t group_index) const;
+  void query_leader(size_t group_index);
+  void handle_page(size_t group_index, const Result<ChangeList>& list);
+  void deliver_changes(size_t group_index, const ChangeList& list);
+  void on_keyspace_dropped(size_t group_index);
+
+  Api& api_;
+  WatchLoop& loop_;
+  const WatchSpec spec_;
+  Sink& sink_;  // the base class owns it
+  std::vector<GroupPollState> sources_;
+  size_t groups_starting_;  // groups that have not reported their revision yet
+  Status failure_;          // the error that prevents the watch from starting
+};
+
+std::string Watches::Sink::cursor() const {
+  std::string text;
+  if (!keyspace_.none()) {
+    text = std::to_string(keyspace_.value()) + "/";
+  }
+  for (size_t number = 0; number < positions_.size(); ++number) {
+    const GroupRevision& at = positions_[number];
+    if (number != 0) {
+      text += ",";
+    }
+    text += std::to_string(at.group.value()) + ":" + std::to_string(at.after.value());
+  }
+  return text;
+}
+
+Result<Watches::WatchSpec> Watches::admit(const Caller* caller, KeyspaceId keyspace,
+                                          std::string_view prefix,
+                                          std::optional<std::string_view> cursor) const {
+  const Changes changes{.keyspace = keyspace, .prefix = prefix};
+  RETURN_IF_ERROR(verb::check(changes));
+  RETURN_IF_ERROR(kv::permit(caller, changes));
+  RETURN_IF_ERROR(loop_.admit());
+  WatchSpec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
+  if (cursor.has_value()) {
+    const std::string end = prefix_end(prefix);
+    Result<Positions> after =
+        parse_cursor(*cursor, keyspace, api_.groups_of(keyspace, {prefix, end}));
+    RETURN_IF_ERROR(after);
+    spec.after = std::move(*after);
+  }
+  return spec;
+}
+
+uint64_t Watches::start(WatchSpec spec, std::shared_ptr<Sink> sink) {
+  const std::string end = prefix_end(spec.prefix);
+  const std::vector<GroupId> groups = api_.groups_of(spec.keyspace, {spec.prefix, end});
+  sink->keyspace_ = spec.keyspace;
+  for (const GroupId group : groups) {
+    sink->positions_.push_back({group, {}});
+  }
+  const auto watch = std::make_shared<PrefixWatch>(*this, std::move(spec), groups, sink);
+  const uint64_t id = loop_.add(watch);
+  for (size_t group_index = 0; group_index < groups.size(); ++group_index) {
+    watch->query_start_revision(group_index);
+  }
+  return id;
+}
+
+// Asks a group for its current revision, at which a new watch starts. The read is linearizable, so
+// that revision includes all writes that have already completed. The watch sees all later writes.
+void Watches::PrefixWatch::query_start_revision(size_t group_index) {
+  api_.stats_of(sink_.positions_[group_index].group, {.keyspace = spec_.keyspace}, {},
+                [this, weak = weak_from_this(), group_index](const Result<KeyspaceUsage>& usage,
+                                                             const AnswerOrigin&) {
+                  const std::shared_ptr<Watch> locked_watch = weak.lock();
+                  if (locked_watch == nullptr) {
+                    return;
+                  }
+                  // Only one error is reported for all groups. An invalid cursor (see
+                  // set_start_revision()) takes precedence over a failed query, because a retry
+                  // would not fix it.
+                  const Status start_status =
+                      usage.ok() ? set_start_revision(sink_.positions_[group_index], *usage)
+                                 : usage.status();
+                  if (!start_status.ok() && (usage.ok() || failure_.ok())) {
+                    failure_ = start_status;
+                  }
+                  if (--groups_starting_ > 0) {
+                    return;
+                  }
+                  if (!failure_.ok()) {
+                    return loop_.end(*this, failure_);
+                  }
+                  loop_.begin(*this);
+                  sink_.on_start();
+                });
+}
+
+Status Watches::PrefixWatch::set_start_revision(GroupRevision& at,
+                                                const KeyspaceUsage& usage) const {
+  if (spec_.after.empty() || MUTANT(watch_begins_anew)) {
+    at.after = usage.revision;
+    return Status::success();
+  }
+  const auto resume_position =
+      std::find_if(spec_.after.begin(), spec_.after.end(),
+                   [&](const GroupRevision& it) { return it.group == at.group; });
+  if (resume_position == spec_.after.end()) {
+    return Status(Code::kInvalidArgument, "the cursor belongs to another watch");
+  }
+  if (resume_position->after > usage.revision) {
+    return Status(Code::kInvalidArgument,
+                  "group " + std::to_string(at.group.value()) + " has not reached that revision");
+  }
+  at.after = resume_position->after;
+  const State* const local_state = machine_cast<State>(
+      api_.proposer().read_here(at.group, ServiceId::kKv, {Consistency::kEventual, {}}).machine);
+  const bool is_local = local_state != nullptr && local_state->history().begin() <= at.after;
+  if (at.after < usage.history_begin && !is_local) {
+    return compacted_error(at.group, usage.history_begin);
+  }
+  return Status::success();
+}
+
+// The local replica may be behind the watch's position, if the client resumed here with a cursor
+// from another node. Then there is nothing to deliver until the replica has caught up.
+bool Watches::PrefixWatch::has_changes(size_t group_index, const LocalReadView& view) const {
+  const State* const state = machine_cast<State>(view.machine);
+  const Revision after = sink_.positions_[group_index].after;
+  return !sources_[group_index].is_query_in_flight && !sources_[group_index].is_dropped &&
+         (state == nullptr ? is_stale(group_index)
+                           : state->revision() > after ||
+                                 (state->revision() == after && state->is_dropped(spec_.keyspace)));
+}
+
+Instant Watches::PrefixWatch::advance(size_t group_index, const LocalReadView& view, Instant now) {
+  const State* const state = machine_cast<State>(view.machine);
+  const Revision after = sink_.positions_[group_index].after;
+  if (state != nullptr && state->revision() == after) {
+    on_keyspace_dropped(group_index);
+    return Instant::never();
+  }
+  // Fetch the changes from the leader when they are not available locally: either this node has no
+  // replica, or the replica's history has been compacted past the watch's position.
+  if (state == nullptr || state->history().begin() > after) {
+    if (now < sources_[group_index].next_query_at) {
+      return sources_[group_index].next_query_at;
+    }
+    sources_[group_index].next_query_at = now + kLeaderAskPause;
+    query_leader(group_index);
+    return Instant::never();
+  }
+  ChangeList list;
+  std::deque<std::string> decompressed;
+  state->history().read(next_page_query(group_index), list, decompressed);
+  list.revision = state->revision();
+  list.is_dropped = list.through == list.revision && state->is_dropped(spec_.keyspace);
+  deliver_changes(group_index, list);
+  return list.through < list.revision ? now : Instant::never();
+}
+
+Changes Watches::PrefixWatch::next_page_query(size_t group_index) const {
+  const uint64_t group_count = std::max<uint64_t>(sources_.size(), kPlacesOfFullPage);
+  return {.keyspace = spec_.keyspace,
+          .prefix = spec_.prefix,
+          .after = sink_.positions_[group_index].after,
+          .limit = std::max<uint64_t>(kPageItems * kPlacesOfFullPage / group_count, 1),
+          .bytes_max = kPageBytes};
+}
+
+void Watches::PrefixWatch::query_leader(size_t group_index) {
+  sources_[group_index].is_query_in_flight = true;
+  set_stale(group_index, false);
+  api_.changes(sink_.positions_[group_index].group, next_page_query(group_index),
+               {.mode = kWithNotification},
+               [this, weak = weak_from_this(), group_index](const Result<ChangeList>& list,
+                                                            const AnswerOrigin&) {
+                 if (const std::shared_ptr<Watch> locked_watch = weak.lock()) {
+                   handle_page(group_index, list);
+                 }
+               });
+}
+
+void Watches::PrefixWatch::handle_page(size_t group_index, const Result<ChangeList>& list) {
+  sources_[group_index].is_query_in_flight = false;
+  loop_.resume(*this, group_index);
+  if (!list.ok() && info_of(list.status().code()).retry == RetrySafety::kNo) {
+    loop_.end(*this, list.status());
+  } else if (list.ok() && loop_.may_send(*this) && sink_.has_room()) {
+    set_stale(group_index, is_stale(group_index) || list->through < list->revision);
+    deliver_changes(group_index, *list);
+  } else {
+    set_stale(group_index,
+              true);  // fetch the page again later: the sink is full, or the query failed
+  }
+}
+
+void Watches::PrefixWatch::deliver_changes(size_t group_index, const ChangeList& list) {
+  GroupRevision& at = sink_.positions_[group_index];
+  ASSERT(list.through >= at.after);
+  if (list.through != at.after) {
+    for (const Change& change : list.changes) {
+      loop_.charge(kChangeBytes + change.key.size() + change.value.size() + change.previous.size());
+      at.after = change.revision;
+      sink_.on_change(at.group, change);
+    }
+    at.after = list.through;
+    sink_.on_page(list.changes.size());
+  }
+  if (list.is_dropped) {
+    on_keyspace_dropped(group_index);
+  }
+}
+
+// When a keyspace is dropped, each of its groups deletes its keys in the background. Notes that one
+// group has finished. The watch only ends when all have, so that it delivers every deletion.
+void Watches::PrefixWatch::on_keyspace_dropped(size_t group_index) {
+  sources_[group_index].is_dropped = true;
+  if (std::all_of(sources_.begin(), sources_.end(),
+                  [](const GroupPollState& source) { return source.is_dropped; })) {
+    loop_.end(*this, Status(Reason::kKeyspaceDropped));
+  }
+}
+
+}  // namespace quorate::kv

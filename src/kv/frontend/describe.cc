@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/frontend/describe.h"
+
+#include <map>
+#include <string>
+
+#include "kv/client/keyspaces.h"
+#include "kv/machine/state.h"
+#include "meta/state.h"
+#include "redis/lua/lua.h"
+#include "verb/service_info.h"
+
+namespace quorate::kv {
+namespace {
+
+// The maximum number of keyspaces that get metrics. Each adds three time series on every node.
+constexpr uint32_t kKeyspacesShownMax = 1'000;
+
+// Returns the ids of the keyspaces by name, from this node's copy of the catalogue, which may lag.
+std::map<std::string, kv::KeyspaceId> keyspace_ids_by_name(const LocalReadView& catalogue) {
+  std::map<std::string, kv::KeyspaceId> ids = {{std::string(kv::kDefaultKeyspace), {}}};
+  const auto* const state = machine_cast<meta::State>(catalogue.machine);
+  if (state == nullptr) {
+    return ids;
+  }
+  const meta::Answer answer =
+      state->query(meta::ListObjects{ServiceId::kKv, "", kKeyspacesShownMax}, catalogue.now);
+  const auto* const list = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
+  if (list != nullptr) {
+    for (const meta::CatalogObject& object : list->objects) {
+      ids.try_emplace(object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)));
+    }
+  }
+  return ids;
+}
+
+void report_keyspaces(const LedMachines& led, Metrics& metrics) {
+  for (const auto& [name, id] : keyspace_ids_by_name(led.catalogue)) {
+    kv::KeyspaceUsage sum;
+    for (const LocalReadView& view : led.machines) {
+      const kv::KeyspaceUsage usage = machine_cast<kv::State>(view.machine)->usage(id);
+      sum.keys += usage.keys;
+      sum.bytes += usage.bytes;
+      sum.saved_bytes += usage.saved_bytes;
+    }
+    const Labels labels = {{"keyspace", name}};
+    metrics.gauge("quorate_kv_keys", "Keys in the groups that this node leads.", labels)
+        .set(static_cast<int64_t>(sum.keys));
+    metrics
+        .gauge("quorate_kv_bytes",
+               "Uncompressed size of keys and values in the groups that this node leads.", labels)
+        .set(static_cast<int64_t>(sum.bytes));
+    metrics
+        .gauge("quorate_kv_saved_bytes",
+               "Bytes saved by compression in the groups that this node leads.", labels)
+        .set(static_cast<int64_t>(sum.saved_bytes));
+  }
+}
+
+}  // namespace
+
+std::unique_ptr<AnyMachine> make_machine(LargeReplyStore* large_replies) {
+  return make_machine_adapter<kv::State>(
+      kv::State::Options{.make_interpreter = redis::make_lua, .large_replies = large_replies});
+}
+
+ServiceInfo describe_kv() {
+  return {.id = ServiceId::kKv,
+          .name = {.singular = "kv",
+                   .plural = "kv",
+                   .text = "Keys and values",
+                   .about = "read and write keys",
+                   .view = "keys"},
+          .make = [](SpillDisk*) { return make_machine(nullptr); },
+          .report_objects = report_keyspaces,
+          .console_summary = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
+            const kv::KeyspaceUsage usage = machine_cast<kv::State>(&machine)->usage();
+            return {{{"keys", usage.keys}, {"bytes", usage.bytes}}};
+          }};
+}
+
+}  // namespace quorate::kv

@@ -1,0 +1,299 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/frontend/http.h"
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+
+#include "http/json.h"
+#include "http/routes.h"
+#include "kv/frontend/http_arguments.h"
+
+namespace quorate::http {
+
+namespace {
+
+struct KeyspaceHandlers {
+  kv::Keyspaces& keyspaces;
+  kv::Api& api;
+};
+
+// ---- answers -----------------------------------------------------------------------------------
+
+std::string_view stage_name(kv::KeyspaceSettings::LifecycleStage stage) {
+  switch (stage) {
+    case kv::KeyspaceSettings::LifecycleStage::kSettling: return "settling";
+    case kv::KeyspaceSettings::LifecycleStage::kReady: return "ready";
+    case kv::KeyspaceSettings::LifecycleStage::kDropping: return "dropping";
+  }
+  return "ready";
+}
+
+void write_quota(std::string_view name, uint64_t quota, JsonWriter& json) {
+  if (quota == 0) {
+    json.key(name).null();
+  } else {
+    json.field(name, quota);
+  }
+}
+
+// Writes the fields of a keyspace into a JSON object that the caller has opened.
+void write_keyspace(const kv::Keyspace& keyspace, JsonWriter& json) {
+  json.field("name", std::string_view(keyspace.name)).field("id", keyspace.id.value());
+  if (kv::db_of(keyspace.id) != 0) {
+    json.field("database", uint64_t{kv::db_of(keyspace.id)});
+  }
+  json.field("state", stage_name(keyspace.settings.stage));
+  json.field("revision", keyspace.settings.revision);
+  if (keyspace.partitions.empty()) {
+    json.key("partitions").null();  // the default keyspace is spread over all groups
+  } else {
+    json.field("partitions", keyspace.partitions.size());
+  }
+  write_quota("keys_max", keyspace.settings.keys_max, json);
+  write_quota("bytes_max", keyspace.settings.bytes_max, json);
+  write_quota("compress_above", keyspace.settings.compress_above, json);
+}
+
+kv::Keyspaces::Done<kv::Keyspace> respond_with_keyspace(const Responder& responder) {
+  return [responder](const Status& status, const kv::Keyspace& keyspace) {
+    if (!status.ok()) {
+      responder.fail(status);
+      return;
+    }
+    send_object(responder, [&](JsonWriter& json) { write_keyspace(keyspace, json); });
+  };
+}
+
+// ---- rows --------------------------------------------------------------------------------------
+
+// Reads an optional setting from the body. A missing field leaves `setting` unset, which keeps the
+// setting. A null becomes 0, which removes a quota or turns compression off.
+Status read_optional_setting(const boost::json::object& body, std::string_view name,
+                             std::optional<uint64_t>& setting) {
+  const Result<std::optional<uint64_t>> number = number_field(body, name);
+  RETURN_IF_ERROR(number);
+  if (body.contains({name.data(), name.size()})) {
+    setting = number->value_or(0);
+  }
+  return Status::success();
+}
+
+Status read_settings_update(const boost::json::object& body,
+                            kv::Keyspaces::SettingsUpdate& requested) {
+  RETURN_IF_ERROR(read_optional_setting(body, "keys_max", requested.keys_max));
+  RETURN_IF_ERROR(read_optional_setting(body, "bytes_max", requested.bytes_max));
+  return read_optional_setting(body, "compress_above", requested.compress_above);
+}
+
+Status create(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+  FirstError errors;
+  const kv::WriteOptions options = errors(read_write_options(request));
+  const boost::json::object body =
+      errors(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above"}));
+  kv::Keyspaces::CreateRequest create_request;
+  create_request.name = errors(text_field(body, "name")).value_or("");
+  const uint64_t partitions = errors(number_field(body, "partitions")).value_or(1);
+  RETURN_IF_ERROR(errors.status());
+  if (partitions > UINT32_MAX) {
+    return Status(Code::kInvalidArgument, "'partitions' is too large");
+  }
+  RETURN_IF_ERROR(read_settings_update(body, create_request.requested));
+  create_request.partitions = static_cast<uint32_t>(partitions);
+  create_request.key = options.key;
+  rows.keyspaces.create(create_request, respond_with_keyspace(responder));
+  return Status::success();
+}
+
+Status update(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+  const Result<boost::json::object> body =
+      read_body(request, {"keys_max", "bytes_max", "compress_above"});
+  RETURN_IF_ERROR(body);
+  kv::Keyspaces::SettingsUpdate requested;
+  RETURN_IF_ERROR(read_settings_update(*body, requested));
+  rows.keyspaces.update(request.path_parameter("name"), requested,
+                        respond_with_keyspace(responder));
+  return Status::success();
+}
+
+Status drop(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+  rows.keyspaces.drop(request.path_parameter("name"),
+                      [responder](const Status& status, const kv::Keyspace&) {
+                        if (status.ok()) {
+                          responder.send({.body = "{}\n"});
+                        } else {
+                          responder.fail(status);
+                        }
+                      });
+  return Status::success();
+}
+
+Status describe(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+  const Result<kv::ReadOptions> options = read_read_options(request);
+  RETURN_IF_ERROR(options);
+  rows.keyspaces.find(request.path_parameter("name"),
+                      [&api = rows.api, options = *options, responder](
+                          const Status& status, const kv::Keyspace& keyspace) {
+                        if (!status.ok()) {
+                          responder.fail(status);
+                          return;
+                        }
+                        api.set_partitions(kv::parent_keyspace(keyspace.id), keyspace.partitions);
+                        api.stats({.keyspace = keyspace.id}, options,
+                                  [keyspace, responder](const Result<kv::KeyspaceUsage>& usage,
+                                                        const state::AnswerOrigin&) {
+                                    if (!usage.ok()) {
+                                      responder.fail(usage.status());
+                                      return;
+                                    }
+                                    send_object(responder, [&](JsonWriter& json) {
+                                      write_keyspace(keyspace, json);
+                                      json.field("keys", usage->keys).field("bytes", usage->bytes);
+                                      json.field("saved_bytes", usage->saved_bytes);
+                                    });
+                                  });
+                      });
+  return Status::success();
+}
+
+// Assembles one page of the list of keyspaces. The Redis databases db1 to db15 are only listed if
+// they have keys, so their keys must be counted first. The response is sent when the last count has
+// arrived.
+struct KeyspaceListing {
+  Responder responder;
+  kv::Keyspaces::KeyspacePage page;
+  std::string last;  // the last name that came from the catalogue
+  size_t pending_counts = 1;
+
+  void on_count_done() {
+    if (--pending_counts != 0) {
+      return;
+    }
+    std::sort(page.keyspaces.begin(), page.keyspaces.end(),
+              [](const auto& left, const auto& right) { return left.name < right.name; });
+    send_object(responder, [&](JsonWriter& json) {
+      json.key("keyspaces").begin_array();
+      for (const kv::Keyspace& keyspace : page.keyspaces) {
+        json.begin_object();
+        write_keyspace(keyspace, json);
+        json.end_object();
+      }
+      json.end_array();
+      if (page.more) {
+        json.field("after", std::string_view(last));
+      }
+    });
+  }
+};
+
+// The Redis databases are listed like keyspaces, as "db1" to "db15". Adds those that have keys and
+// whose names fall into this page. Their keys are counted with eventual consistency, so that
+// listing works even if data groups have no leader.
+void add_databases(kv::Api& api, const std::string& after,
+                   const std::shared_ptr<KeyspaceListing>& listing) {
+  const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},
+                                .timeout = Duration::seconds(1)};
+  for (redis::DbIndex db = 1; db < redis::kDatabases; ++db) {
+    const kv::Keyspace keyspace{
+        .name = kv::name_of_database(db),
+        .id = kv::keyspace_of({}, db),
+        .settings = {.stage = kv::KeyspaceSettings::LifecycleStage::kReady}};
+    if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last)) {
+      continue;
+    }
+    ++listing->pending_counts;
+    api.stats(
+        {.keyspace = keyspace.id}, options,
+        [listing, keyspace](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
+          if (usage.ok() && usage->keys > 0) {
+            listing->page.keyspaces.push_back(keyspace);
+          }
+          listing->on_count_done();
+        });
+  }
+  listing->on_count_done();
+}
+
+Status list(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+  const Result<uint64_t> limit =
+      parse_number(request.query_value("limit").value_or("100"), "limit");
+  RETURN_IF_ERROR(limit);
+  const Result<state::ReadMode> mode = parse_read_mode(request);
+  RETURN_IF_ERROR(mode);
+  const std::string after(request.query_value("after").value_or(""));
+  rows.keyspaces.list(
+      after, static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
+      [&api = rows.api, after, responder](const Status& status,
+                                          const kv::Keyspaces::KeyspacePage& found) {
+        if (!status.ok()) {
+          responder.fail(status);
+          return;
+        }
+        const std::string last = found.keyspaces.empty() ? after : found.keyspaces.back().name;
+        add_databases(api, after,
+                      std::make_shared<KeyspaceListing>(KeyspaceListing{responder, found, last}));
+      },
+      *mode);
+  return Status::success();
+}
+
+// ---- the table ---------------------------------------------------------------------------------
+
+constexpr ParameterDoc kKeyspaceName[] = {
+    {"name", ParameterLocation::kPath, "string", "The keyspace."}};
+constexpr ParameterDoc kCreate[] = {{"Idempotency-Key", ParameterLocation::kHeader, "string",
+                                     "Makes retries safe: a request with the same key is executed "
+                                     "once, and gets the same response."}};
+constexpr ParameterDoc kList[] = {
+    {"after", ParameterLocation::kQuery, "string", "List only names that sort after this name."},
+    {"limit", ParameterLocation::kQuery, "integer", "Maximum number of results. Default: 100."},
+    {"consistency", ParameterLocation::kQuery, "string",
+     "linearizable (default), follower, bounded, eventual."},
+    {"bound", ParameterLocation::kQuery, "string",
+     "Maximum staleness for consistency=bounded, such as 100ms."}};
+constexpr std::string_view kExample =
+    R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
+    R"("bytes_max":null,"compress_above":1024})";
+
+constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
+    {{Method::kGet, "/v1/keyspaces", "Keys and values",
+      "List all keyspaces, sorted by name. The list includes the default keyspace, and the Redis "
+      "databases db1 to db15 if they have keys. Pass 'after' to get the next page.",
+      kList, BodyKind::kNone, "", R"({"keyspaces":[]})"},
+     list},
+    {{Method::kPost, "/v1/keyspaces", "Keys and values",
+      "Create a keyspace. With one partition, all keys are in one group, so revisions are totally "
+      "ordered and a transaction can use any keys. More partitions give more throughput. A quota "
+      "is divided among the groups of the keyspace. Values of at least compress_above bytes "
+      "(default: null) are compressed if that saves at least one eighth of their size. Set "
+      "compress_above to null to turn compression off.",
+      kCreate, BodyKind::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
+      RouteAccess::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},
+     create},
+    {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "Show a keyspace and its size.",
+      kKeyspaceName, BodyKind::kNone, "",
+      R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
+      R"("bytes_max":null,"compress_above":1024,"keys":12,"bytes":48000,"saved_bytes":21000})"},
+     describe},
+    {{Method::kPut, "/v1/keyspaces/{name}", "Keys and values",
+      "Change the quotas or the compression threshold of a keyspace. An omitted setting is "
+      "unchanged, and null removes a setting. Lowering a quota deletes nothing, and existing "
+      "values are not recompressed.",
+      kKeyspaceName, BodyKind::kJson, R"({"bytes_max":1073741824})", kExample, RouteAccess::kAdmin,
+      R"({"keys_max":null,"bytes_max":null,"compress_above":null})"},
+     update},
+    {{Method::kDelete, "/v1/keyspaces/{name}", "Keys and values",
+      "Drop a keyspace. Writes are rejected immediately, and the keys are deleted in the "
+      "background. The request is safe to retry if its outcome is unknown.",
+      kKeyspaceName, BodyKind::kNone, "", "{}", RouteAccess::kAdmin},
+     drop},
+};
+
+}  // namespace
+
+void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router) {
+  add_routes(kKeyspaceRoutes,
+             std::make_shared<const KeyspaceHandlers>(KeyspaceHandlers{keyspaces, api}), router);
+}
+
+}  // namespace quorate::http

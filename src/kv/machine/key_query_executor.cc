@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/machine/key_query_executor.h"
+
+#include <algorithm>
+#include <optional>
+
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "kv/verbs/index_key.h"
+
+namespace quorate::kv {
+namespace {
+
+constexpr size_t kItemOverheadBytes = 32;  // estimated size of an item's numeric fields
+constexpr size_t kUnpackedMax = 1;         // earlier decompressed values that get() keeps valid
+
+}  // namespace
+
+Item KeyQueryExecutor::to_item(const KeyRecord& record, bool with_value) const {
+  if (!with_value) {
+    Item item = record.item;
+    item.value = {};
+    return item;
+  }
+  if (record.is_compressed) {
+    return item_with_value(record, decompressed_.emplace_back());
+  }
+  return record.item;
+}
+
+Item KeyQueryExecutor::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
+  while (decompressed_.size() > kUnpackedMax) {
+    decompressed_.pop_front();
+  }
+  return to_item(keys_.read(keyspace, key, now), true);
+}
+
+Item KeyQueryExecutor::get_additional(const Get& query, Stamp now) const {
+  return to_item(keys_.read(query.keyspace, query.key, now), query.with_value);
+}
+
+Answer KeyQueryExecutor::answer(const Get& query, Stamp now) const {
+  const Item item = get_additional(query, now);
+  if (query.with_value && item.is_collection()) {
+    return Status(Reason::kWrongType);
+  }
+  if (!item.found()) {
+    return Status(Reason::kNoSuchKey);
+  }
+  return GetResult{item};
+}
+
+Answer KeyQueryExecutor::answer(const GetMany& query, Stamp now) const {
+  GetManyResult answer;
+  answer.items.reserve(query.keys.size());
+  size_t bytes = 0;
+  for (const std::string_view key : query.keys) {
+    const KeyRecord record = keys_.read(query.keyspace, key, now);
+    bytes += (query.with_values && !record.item.is_collection() ? record.item.value_bytes : 0) +
+             kItemOverheadBytes;
+    if (bytes > limits::kRequestBytesMax) {
+      return Status(Code::kTooLarge, "the response would be too large; ask for fewer keys");
+    }
+    answer.items.push_back(to_item(record, query.with_values));
+  }
+  return answer;
+}
+
+Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
+  const TableKey begin(scan.keyspace, RecordKind::kKey, scan.range.begin);
+  const TableKey end(scan.keyspace, RecordKind::kKey, scan.range.end);
+  std::string range_storage;
+  if (scan.range.end.empty()) {
+    range_storage = prefix_end(begin.prefix());
+  }
+  const std::string_view limit_key = scan.range.end.empty() ? range_storage : end.view();
+  const uint64_t items_max = bounded(scan.limit, limits::kScanItemsMax);
+  const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
+  ScanPage page;
+  page.revision = revision();
+  // The client wants one random key. A pick may hit an expired key, which is rare, so try a few
+  // times before falling back to an ordinary scan.
+  constexpr uint64_t kTries = 16;
+  for (uint64_t attempted = 0; scan.random != 0 && attempted < kTries; ++attempted) {
+    const Table::Cursor random_entry =
+        keys_.table().random_between(begin.view(), limit_key, scan.random + attempted);
+    const KeyRecord record =
+        random_entry.valid() ? key_record_of(random_entry.record()) : KeyRecord();
+    if (record.item.found() && !has_expired(record.item, now)) {
+      page.items.push_back(to_item(record, scan.with_values));
+      page.items.back().key = random_entry.key().substr(begin.prefix().size());
+      return page;
+    }
+  }
+  size_t bytes = 0;
+  size_t scanned = 0;
+  Table::Cursor at =
+      scan.backwards ? keys_.table().before(limit_key) : keys_.table().at_or_after(begin.view());
+  while (at.valid() && at.key() >= begin.view() && at.key() < limit_key) {
+    if (page.items.size() == items_max || bytes >= bytes_max || scanned == limits::kScanItemsMax) {
+      return page;
+    }
+    ++scanned;
+    page.resume = at.key().substr(begin.prefix().size());
+    const KeyRecord record = key_record_of(at.record());
+    if (!has_expired(record.item, now)) {
+      Item item = to_item(record, scan.with_values);
+      item.key = page.resume;
+      bytes += item.key.size() + item.value.size() + kItemOverheadBytes;
+      page.items.push_back(item);
+    }
+    if (scan.backwards) {
+      at.previous();
+    } else {
+      at.next();
+    }
+  }
+  page.resume = {};
+  return page;
+}
+
+// A group keeps only its recent key changes (`source`). Checks that a client can resume reading
+// them after the revision `after` without missing any.
+Status KeyQueryExecutor::check_position(const ChangeHistory& source, Revision after) const {
+  if (after < source.begin()) {
+    return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
+                                                 std::to_string(source.begin().value()));
+  }
+  if (after > revision()) {
+    return Status(Code::kInvalidArgument, "the group has not reached that revision");
+  }
+  return Status::success();
+}
+
+Answer KeyQueryExecutor::answer(const Changes& query, Stamp) const {
+  RETURN_IF_ERROR(check_position(history(), MUTANT(watch_ignores_compaction)
+                                                ? std::max(query.after, history().begin())
+                                                : query.after));
+  ChangeList list;
+  history().read(query, list, decompressed_);
+  if (MUTANT(watch_skips_what_is_left)) {
+    list.through = revision();
+  }
+  list.revision = revision();
+  list.is_dropped = list.through == revision() && is_dropped(query.keyspace);
+  return list;
+}
+
+Answer KeyQueryExecutor::answer(const ReadChangeFeed& query, Stamp) const {
+  const ChangeHistory& source = query.only_messages ? keys_.sequencer().messages() : history();
+  RETURN_IF_ERROR(check_position(source, query.after));
+  const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
+  ChangeFeedPage feed_page{.through = query.after, .revision = revision()};
+  PageBudget budget(query.bytes_max);
+  const bool is_complete = source.visit(query.after, [&](const ChangeHistory::Entry& entry) {
+    Change change = entry.change;
+    if (change.kind < Change::Kind::kMessage) {
+      change.value = std::string_view();
+    }
+    change.previous = {};
+    change.had_previous = false;
+    if (feed_page.entries.size() == max ||
+        !budget.try_reserve(change.key.size() + change.value.size() + kItemOverheadBytes)) {
+      return false;
+    }
+    feed_page.through = change.revision;
+    feed_page.entries.push_back({entry.keyspace, change});
+    return true;
+  });
+  if (is_complete) {
+    feed_page.through = revision();
+  }
+  return feed_page;
+}
+
+bool KeyQueryExecutor::is_dropped(KeyspaceId keyspace) const {
+  return !keyspace.none() &&
+         keys_.keyspaces().record(keyspace).drop_state == KeyspaceRecord::DropState::kRemoved;
+}
+
+Answer KeyQueryExecutor::answer(const Stats& query, Stamp) const {
+  KeyspaceUsage usage = keys_.keyspaces().usage(query.keyspace);
+  usage.revision = revision();
+  usage.history_begin = history().begin();
+  return usage;
+}
+
+// ---- indexes ------------------------------------------------------------------------------------
+
+Answer KeyQueryExecutor::answer(const Indexes& query, Stamp) const {
+  IndexList list;
+  for (const SecondaryIndexes::Index& index : keys_.indexes().indexes_of(query.keyspace)) {
+    list.indexes.push_back({.name = index.name,
+                            .path = index.record.path,
+                            .unique = index.record.unique,
+                            .stage = index.record.stage,
+                            .entries = index.entries,
+                            .cursor = index.record.cursor});
+  }
+  return list;
+}
+
+Answer KeyQueryExecutor::answer(const Find& query, Stamp now) const {
+  const auto index = keys_.indexes().find_ready(query.keyspace, query.index);
+  RETURN_IF_ERROR(index);
+  const std::string prefix = entry_prefix(query.keyspace, (*index)->record.number);
+  std::string begin = prefix + std::string(query.begin);
+  std::string end = query.end.empty() ? prefix_end(prefix) : prefix + std::string(query.end);
+  if (!query.after.empty()) {
+    (query.backwards ? end : begin) = prefix + std::string(query.after);
+  }
+  const uint64_t items_max = bounded(query.limit, limits::kScanItemsMax);
+  const uint64_t bytes_max = bounded(query.bytes_max, limits::kScanBytesMax);
+  FindResult hits;
+  hits.revision = revision();
+  size_t bytes = 0;
+  size_t scanned = 0;
+  Table::Cursor at = query.backwards ? keys_.table().before(end) : keys_.table().at_or_after(begin);
+  if (!query.after.empty() && !query.backwards && at.valid() && at.key() == begin) {
+    at.next();
+  }
+  while (at.valid() && at.key() >= begin && at.key() < end) {
+    if (hits.hits.size() == items_max || bytes >= bytes_max || scanned == limits::kScanItemsMax) {
+      return hits;
+    }
+    ++scanned;
+    hits.resume = at.key().substr(prefix.size());
+    IndexHit hit{.place = hits.resume, .item = {}};
+    const std::string_view key = hit.place.substr(ordered_size(hit.place));
+    const KeyRecord record = keys_.read(query.keyspace, key, now);
+    if (record.item.found()) {
+      hit.item = to_item(record, query.with_values);
+      bytes += hit.place.size() + hit.item.value.size();
+      hits.hits.push_back(hit);
+    }
+    if (query.backwards) {
+      at.previous();
+    } else {
+      at.next();
+    }
+  }
+  hits.resume = {};
+  return hits;
+}
+
+}  // namespace quorate::kv

@@ -1,0 +1,627 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/machine/key_store.h"
+
+#include <algorithm>
+#include <array>
+#include <bit>
+#include <map>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "base/prng.h"
+#include "kv/machine/compression.h"
+#include "redis/collection.h"
+
+namespace quorate::kv {
+namespace {
+
+int64_t ttl_count(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
+
+// The size of a key and its value after compression.
+int64_t stored_size(std::string_view name, const KeyRecord& record) {
+  return static_cast<int64_t>(name.size() + record.item.value_bytes) - record.saved_bytes();
+}
+
+// A key's contribution to the usage of its keyspace, multiplied by `sign`.
+UsageDelta usage_delta_of(std::string_view name, const KeyRecord& record, int64_t sign) {
+  return {sign, sign * static_cast<int64_t>(name.size() + record.item.value_bytes),
+          sign * record.saved_bytes(), sign * ttl_count(record.item.expires),
+          sign * ttl_count(record.item.expires) * stored_size(name, record)};
+}
+
+// The time under which a record of the table is in the expiry queue.
+Stamp queue_time_of(std::string_view table_key, std::string_view record) {
+  const TableKeyParts parts = parts_of(table_key);
+  switch (parts.kind) {
+    case RecordKind::kKey: return key_record_of(record).queued_at();
+    case RecordKind::kBucket: return bucket_of(record).end;
+    case RecordKind::kSpace:
+      return is_fence_watermark(parts) ? watermark_of(record).end : Stamp::never();
+    case RecordKind::kIndex:
+    case RecordKind::kRow:
+    case RecordKind::kCleanupTask: break;
+  }
+  return Stamp::never();
+}
+
+// Chooses how to queue a key whose expiry time becomes `expires`. A window is at most a quarter of
+// the TTL, so it never begins while the key is in steady use. It costs one more move in the end, so
+// a key only gets one if it would have covered this extension.
+KeyExpiry plan_expiry(const KeyRecord& before, Stamp expires, Stamp now) {
+  if (expires.micros() >> KeyExpiry::kTimeBits != 0 || now < Stamp() || expires <= now) {
+    return {expires};
+  }
+  const KeyExpiry expiry{expires, before.window_bits};
+  if (expiry.queued_at(before.item.created) == before.queued_at()) {
+    return expiry;
+  }
+  const uint64_t window =
+      std::bit_floor(static_cast<uint64_t>(expires.micros() - now.micros()) / 4);
+  if (before.item.expires > expires ||
+      before.item.expires.micros() <= expires.micros() - static_cast<int64_t>(window)) {
+    return {expires};
+  }
+  return {expires, static_cast<uint8_t>(std::countr_zero(window))};
+}
+
+KeyHeader header_with_expiry(const KeyRecord& record, KeyExpiry expiry) {
+  const Item& item = record.item;
+  KeyHeader header(item.created, item.modified, item.version, expiry, record.has_fixed_header);
+  if (record.is_compressed) {
+    header.set_compressed(item.value_bytes);
+  }
+  header.set_field_expiry(record.field_expiry);
+  header.set_type(item.type);
+  return header;
+}
+
+void update_deadline(DeadlineQueue& queue, std::string_view table_key, Stamp before, Stamp after) {
+  if (before == after) {
+    return;
+  }
+  if (before != Stamp::never()) {
+    queue.remove(before, table_key);
+  }
+  if (after != Stamp::never()) {
+    queue.add(after, table_key);
+  }
+}
+
+}  // namespace
+
+// Begins a command. Returns false if the command's log entry has already used up its work limit.
+// The limit is per entry, not per command, because it bounds how long reads are blocked: they wait
+// until the whole entry is applied.
+bool KeyStore::begin(const ApplyContext& context) {
+  if (context.index != entry_) {
+    entry_ = context.index;
+    work_ = 0;
+    steps_ = 0;
+    indexes_.reset_work();
+    sequencer_.begin_entry();
+  }
+  if (work() >= limits::kKvEntryWorkBytesMax) {
+    return false;
+  }
+  indexes_.set_yielder(context.yielder);
+  sequencer_.begin_command(context.at);
+  return true;
+}
+
+// ---- reading ------------------------------------------------------------------------------------
+
+void KeyStore::prefetch(KeyspaceId keyspace, std::span<const std::string_view> names) const {
+  ASSERT(names.size() <= kPrefetchedKeysMax);
+  if (names.size() < 2) {
+    return;  // there are no cache misses to overlap
+  }
+  std::array<uint64_t, kPrefetchedKeysMax> hashes;
+  size_t count = 0;
+  std::string_view previous;
+  for (const std::string_view name : names) {
+    if (name != previous && name.size() <= limits::kKeyBytesMax) {
+      hashes[count++] = table_.prefetch(TableKey(keyspace, RecordKind::kKey, name).view());
+    }
+    previous = name;
+  }
+  for (size_t at = 0; at < count; ++at) {
+    table_.prefetch_entry(hashes[at]);
+  }
+}
+
+// This function and locate() are flattened so that parsing the record, which nearly every command
+// does, needs no function calls.
+[[gnu::flatten]] KeyRecord KeyStore::read(KeyspaceId keyspace, std::string_view key,
+                                          Stamp now) const {
+  if (key.size() > limits::kKeyBytesMax) {
+    return {};  // no such key can exist, and TableKey would assert on the length
+  }
+  const TableKey table_key(keyspace, RecordKind::kKey, key);
+  const KeyRecord record = live_record(table_, table_key, now);
+  if (record.item.found()) {
+    rows_.eviction().record_access(table_key.view(), now);
+  }
+  return record;
+}
+
+bool KeyStore::read(KeyHandle& handle, Stamp now) const {
+  if (!locate(handle) || has_expired(handle.item, now)) {
+    return false;
+  }
+  rows_.eviction().record_access(handle.key.view(), now);
+  return true;
+}
+
+// Looks a key up for a write. An expired key is removed here, so the write sees it as missing.
+void KeyStore::find(KeyHandle& handle, Stamp at) {
+  if (keyspaces_.has_any_quota() && expiry_queue_.next() <= at) {
+    make_room(handle.keyspace, at);
+  }
+  find_without_cleanup(handle, at);
+}
+
+void KeyStore::find_without_cleanup(KeyHandle& handle, Stamp at) {
+  if (locate(handle) && has_expired(handle.item, at)) {
+    remove(handle, Change::Kind::kExpire);
+  }
+}
+
+// Returns true if the table has a record for the key, even an expired one.
+[[gnu::flatten]] bool KeyStore::locate(KeyHandle& handle) const {
+  if (table_.is_current(handle.hint)) {
+    return handle.hint.found();
+  }
+  if (handle.item.found()) {
+    static_cast<KeyRecord&>(handle) = {};
+    handle.decompressed.clear();
+  }
+  handle.hint = table_.locate(handle.key.view());
+  if (!handle.hint.found()) {
+    return false;
+  }
+  const bool is_record = parse_key_record(table_.record(handle.hint), handle);
+  ASSERT(is_record);
+  return true;
+}
+
+void KeyStore::load_value(KeyHandle& handle) {
+  if (handle.is_compressed && handle.decompressed.empty()) {
+    work_ += handle.item.value_bytes;
+    handle.item = item_with_value(handle, handle.decompressed);
+  }
+}
+
+// Removes expired keys before a write, so that they do not count against the quota when the
+// leader's expiry command is late. A call stops once it has freed enough for the largest value. The
+// limit must not depend on the entry's earlier work, which differs between a script and its replay.
+void KeyStore::make_room(KeyspaceId keyspace, Stamp at) {
+  if (!keyspaces_.has_quota(keyspace)) {
+    return;
+  }
+  uint64_t freed = 0;
+  for (size_t left = limits::kExpireItemsMax;
+       left > 0 && expiry_queue_.next() <= at && freed < limits::kValueBytesMax; --left) {
+    uint64_t bytes = 0;
+    if (const std::string_view key = expiry_queue_.first_item();
+        parts_of(key).kind == RecordKind::kKey) {
+      bytes = key_record_of(*table_.find(key)).item.value_bytes;
+    }
+    if (expire_first()) {
+      freed += bytes;
+    }
+    charge_bulk_removal();
+  }
+}
+
+// Even if the first key of the expiry queue was only queued early, expired keys may follow it.
+Status KeyStore::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
+                            bool has_grown) const {
+  Status status = keyspaces_.check_quota(keyspace, keys, bytes, has_grown);
+  if (status.code() == Code::kQuotaExceeded && expiry_queue_.next() <= at &&
+      keyspaces_.has_quota(keyspace) &&
+      keyspaces_.quota_usage(parent_keyspace(keyspace)).expiring > 0) {
+    status = Status(Reason::kOverloaded);
+  }
+  return status;
+}
+
+Status KeyStore::check_write(const KeyHandle& handle, std::string_view value, Stamp at) const {
+  const bool is_new = !handle.item.found();
+  const int64_t bytes_delta =
+      static_cast<int64_t>(value.size() + (is_new ? handle.name.size() : 0)) -
+      static_cast<int64_t>(handle.item.value_bytes);
+  Status status = check_room(handle.keyspace, is_new ? 1 : 0, bytes_delta, at);
+  if (!indexes_.empty() && status.ok()) {
+    status = indexes_.check_unique(handle.keyspace, handle.name, value, at);
+  }
+  return status;
+}
+
+// ---- writing ------------------------------------------------------------------------------------
+
+// This function must not read the old value after it calls table_.put(), which may move or
+// overwrite that value.
+void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress) {
+  const std::string_view value = key.value;
+  const Stamp expires = key.expires;
+  const redis::Type type = key.type;
+  const Item& before = handle.item;
+  const bool is_string = type == redis::Type::kString;
+  redis::CollectionHeader collection_header;
+  const bool is_valid = is_string || redis::parse_header(value, collection_header);
+  ASSERT(is_valid);
+  // Wake blocked clients if this write can be what they wait for: a new list or sorted set (BLPOP,
+  // BZPOPMIN), or any change of a stream (XREAD).
+  if (!is_string && (type == redis::Type::kStream || type != before.type)) {
+    sequencer_.bump_wake_count();
+  }
+  charge_write(handle, is_string ? value.size() : collection_header.fields.size());
+  const uint64_t version = before.version + 1;
+  const bool is_compressed = is_string && may_compress && try_compress(handle.keyspace, value);
+  const std::string_view stored = is_compressed ? value_buffer_ : value;
+  sequencer_.append(
+      {.keyspace = handle.keyspace,
+       .change = {.kind = Change::Kind::kPut,
+                  .key = handle.name,
+                  .value = is_string ? stored : std::string_view(),
+                  .version = version,
+                  .previous = before.is_collection() ? std::string_view() : handle.stored,
+                  .had_previous = before.found() && !before.is_collection(),
+                  .type = type,
+                  .count = collection_header.count},
+       .uncompressed_sizes = {is_compressed ? value.size() : 0,
+                              handle.is_compressed ? before.value_bytes : 0},
+       .expires = expires});
+  const Revision created = before.found() ? before.created : sequencer_.revision();
+  const KeyExpiry expiry = plan_expiry(handle, expires, sequencer_.command_time());
+  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(), expiry.queued_at(created));
+  update_deadline(field_expiry_queue_, handle.key.view(), handle.field_expiry, key.field_expiry);
+  const size_t name_bytes = before.found() ? 0 : handle.name.size();
+  const auto bytes_delta = static_cast<int64_t>(name_bytes + value.size() +
+                                                collection_header.bytes - before.value_bytes);
+  const auto saved_bytes_delta =
+      static_cast<int64_t>(value.size() - stored.size()) - handle.saved_bytes();
+  const int64_t expiring_delta = ttl_count(expires) - ttl_count(before.expires);
+  const int64_t expiring_bytes_delta =
+      ttl_count(expires) *
+          static_cast<int64_t>(handle.name.size() + stored.size() + collection_header.bytes) -
+      ttl_count(before.expires) * stored_size(handle.name, handle);
+  keyspaces_.count(handle.keyspace, {before.found() ? 0 : 1, bytes_delta, saved_bytes_delta,
+                                     expiring_delta, expiring_bytes_delta});
+  KeyHeader header(created, sequencer_.revision(), version, expiry,
+                   is_string && value.size() >= kInPlaceBytesMin);
+  if (is_compressed) {
+    header.set_compressed(value.size());
+  }
+  header.set_field_expiry(key.field_expiry);
+  header.set_type(type);
+  const bool is_indexed = plan_index_updates(handle, is_string ? value : std::string_view());
+  if (is_string) {
+    table_.put(handle.hint, {header.view(), stored});
+  } else {
+    table_.put_buffered(handle.hint, {header.view(), stored});
+  }
+  if (is_indexed) {
+    indexes_.write_planned();
+  }
+  if (handle.collection_id != collection_header.id) {
+    rows_.drop({.id = handle.collection_id});
+  }
+  rows_.eviction().record_access(handle.key.view(), sequencer_.command_time());
+}
+
+// An index must parse the whole value, and many patches cost more than one copy.
+bool KeyStore::can_patch(const KeyHandle& handle, redis::StringPatches patches) const {
+  constexpr size_t kBytesPerPatchMin = 512;
+  return handle.has_fixed_header && !handle.is_compressed &&
+         indexes_.indexes_of(handle.keyspace).empty() &&
+         patches.size() <= handle.logical_bytes / kBytesPerPatchMin;
+}
+
+void KeyStore::patch(KeyHandle& handle, redis::StringPatches patches) {
+  const Item& before = handle.item;
+  const uint64_t version = before.version + 1;
+  sequencer_.append({.keyspace = handle.keyspace,
+                     .change = {.key = handle.name, .version = version, .value_omitted = true},
+                     .expires = before.expires});
+  const KeyHeader header(before.created, sequencer_.revision(), version, handle.expiry(), true);
+  patch_header(handle, header);
+  const size_t header_bytes = header.view().size();
+  uint64_t size = before.value_bytes;
+  for (const redis::StringPatch& each : patches) {
+    const uint64_t begin = std::min(each.offset, size);  // the padding counts as written
+    work_ += each.end() - begin;
+    change_cost_.charge_update(handle.name.size(), std::min(each.end(), size) - begin,
+                               each.end() - begin);
+    size = std::max(size, each.end());
+    table_.patch(handle.hint, {header_bytes + each.offset, each.bytes, header_bytes + size});
+  }
+  const auto bytes_delta = static_cast<int64_t>(size - before.value_bytes);
+  keyspaces_.count(handle.keyspace, {.bytes = bytes_delta,
+                                     .expiring_bytes = ttl_count(before.expires) * bytes_delta});
+  rows_.eviction().record_access(handle.key.view(), sequencer_.command_time());
+}
+
+void KeyStore::patch_header(KeyHandle& handle, const KeyHeader& header) {
+  change_cost_.charge_update(handle.name.size(), 0, 0);
+  table_.patch(handle.hint, {0, header.view(), header.view().size() + handle.stored.size()});
+}
+
+void KeyStore::charge_write(const KeyHandle& handle, uint64_t new_bytes) {
+  work_ += new_bytes + handle.logical_bytes / kRemovedPerWork;
+  if (handle.item.found()) {
+    change_cost_.charge_update(handle.name.size(), handle.logical_bytes, new_bytes);
+  } else {
+    change_cost_.charge_insert(handle.name.size(), new_bytes);
+  }
+}
+
+// Compresses the value into value_buffer_ and returns true, or returns false if the value should be
+// stored uncompressed.
+bool KeyStore::try_compress(KeyspaceId keyspace, std::string_view value) {
+  const uint64_t threshold = keyspaces_.record(keyspace).compress_above;
+  if (threshold == 0 || value.size() < threshold || value.size() > limits::kKvCompressBytesMax) {
+    return false;
+  }
+  work_ += kPackingWork * value.size();
+  return pack(value, value_buffer_);
+}
+
+// Prepares the index updates for giving the key this value (see SecondaryIndexes::plan()). Returns
+// false if the keyspace has no index.
+bool KeyStore::plan_index_updates(KeyHandle& handle, std::string_view value) {
+  if (indexes_.empty() || indexes_.indexes_of(handle.keyspace).empty()) {
+    return false;
+  }
+  load_value(handle);
+  work_ += kIndexingWork * indexes_.plan(handle.keyspace, handle.name, handle.item.value, value);
+  return true;
+}
+
+void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
+  ASSERT(handle.hint.found());
+  const redis::CollectionHeader collection_header = collection_header_of(handle);
+  const bool was_string = !handle.item.is_collection();
+  if (handle.item.type == redis::Type::kStream) {
+    sequencer_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
+  }
+  work_ += handle.logical_bytes / kRemovedPerWork;
+  change_cost_.charge_erase(handle.name.size(), handle.logical_bytes);
+  if (kind == Change::Kind::kExpire && !sequencer_.is_speculating()) {
+    ++expired_keys_;
+  }
+  sequencer_.append(
+      {.keyspace = handle.keyspace,
+       .change = {.kind = kind,
+                  .key = handle.name,
+                  .previous = was_string ? handle.stored : std::string_view(),
+                  .had_previous = was_string},
+       .uncompressed_sizes = {0, handle.is_compressed ? handle.item.value_bytes : 0}});
+  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(), Stamp::never());
+  update_deadline(field_expiry_queue_, handle.key.view(), handle.field_expiry, Stamp::never());
+  keyspaces_.count(handle.keyspace, usage_delta_of(handle.name, handle, -1));
+  const bool is_indexed = plan_index_updates(handle, {});
+  table_.erase(handle.hint);
+  if (is_indexed) {
+    indexes_.write_planned();
+  }
+  if (!keeps_rows || MUTANT(rows_are_swept_early)) {
+    rows_.drop(collection_header);
+  }
+  if (kind == Change::Kind::kExpire) {
+    notify(redis::KeyspaceEventClass::kExpired, "expired", handle);
+  }
+  static_cast<KeyRecord&>(handle) = {};
+  handle.decompressed.clear();
+  handle.hint = table_.locate(handle.key.view());
+}
+
+void KeyStore::touch(KeyHandle& handle, Stamp expires) {
+  const Item& item = handle.item;
+  if (item.expires == expires) {
+    return;
+  }
+  const KeyExpiry expiry = plan_expiry(handle, expires, sequencer_.command_time());
+  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(),
+                  expiry.queued_at(item.created));
+  const int64_t expiring_delta = ttl_count(expires) - ttl_count(item.expires);
+  keyspaces_.count(handle.keyspace,
+                   {.expiring = expiring_delta,
+                    .expiring_bytes = expiring_delta * stored_size(handle.name, handle)});
+  const KeyHeader header = header_with_expiry(handle, expiry);
+  if (handle.has_fixed_header) {
+    patch_header(handle, header);
+  } else {
+    charge_write(handle, handle.logical_bytes);
+    value_buffer_.assign(handle.stored);  // copy the value, since put() overwrites the old record
+    table_.put(handle.hint, {header.view(), value_buffer_});
+  }
+  sequencer_.record_change(
+      handle.keyspace, {.kind = Change::Kind::kTouch, .key = handle.name, .version = item.version},
+      expires);
+}
+
+void KeyStore::put_expiring(const Table::LookupHint& hint, std::string_view record, Stamp before,
+                            Stamp after) {
+  update_deadline(expiry_queue_, hint.key(), before, after);
+  if (!hint.found()) {
+    count_if_bucket(hint.key(), 1);
+  }
+  table_.put(hint, {record, {}});
+}
+
+void KeyStore::erase(std::string_view table_key, Change::Kind kind) {
+  if (const TableKeyParts parts = parts_of(table_key); parts.kind == RecordKind::kKey) {
+    KeyHandle handle(parts.keyspace, parts.name);
+    const bool exists = locate(handle);
+    ASSERT(exists);
+    remove(handle, kind);
+    return;
+  }
+  const Table::LookupHint hint = table_.locate(table_key);
+  ASSERT(hint.found());
+  update_deadline(expiry_queue_, table_key, queue_time_of(table_key, table_.record(hint)),
+                  Stamp::never());
+  count_if_bucket(table_key, -1);
+  table_.erase(hint);
+}
+
+void KeyStore::count_if_bucket(std::string_view table_key, int64_t sign) {
+  if (parts_of(table_key).kind == RecordKind::kBucket) {
+    keyspaces_.count_bucket(table_key, sign);
+  }
+}
+
+bool KeyStore::expire_first() {
+  const std::string key(expiry_queue_.first_item());
+  if (const TableKeyParts parts = parts_of(key); parts.kind == RecordKind::kKey) {
+    KeyHandle handle(parts.keyspace, parts.name);
+    const bool exists = locate(handle);
+    ASSERT(exists);
+    if (handle.queued_at() == handle.item.expires) {
+      remove(handle, Change::Kind::kExpire);
+      return true;
+    }
+    update_deadline(expiry_queue_, key, handle.queued_at(), handle.item.expires);
+    // A snapshot in progress may copy the whole record, as it does for a removal.
+    work_ += handle.logical_bytes / kRemovedPerWork;
+    patch_header(handle, header_with_expiry(handle, {handle.item.expires}));
+    return false;
+  }
+  expiry_queue_.remove_first();
+  change_cost_.charge_erase(key.size(), 0);
+  count_if_bucket(key, -1);
+  const bool existed = table_.erase(key);
+  ASSERT(existed);
+  return true;
+}
+
+// ---- derived data -------------------------------------------------------------------------------
+
+// Updates derived data, such as expiry timers and usage, for a record that was added (`sign` is 1)
+// or removed (-1). Records are removed this way only when writes are rolled back. Keyspace settings
+// and index definitions are never rolled back, so their removal is not handled.
+bool KeyStore::update_derived_state(std::string_view key, std::string_view record, int64_t sign) {
+  TableKeyParts parts;
+  if (!parse_key(key, parts)) {
+    return false;
+  }
+  const auto update_expiry_queue = [&](DeadlineQueue& queue, Stamp end) {
+    update_deadline(queue, key, sign > 0 ? Stamp::never() : end, sign > 0 ? end : Stamp::never());
+  };
+  if (parts.kind >= RecordKind::kRow) {
+    return rows_.update_derived_state(key, record, sign);
+  }
+  if (parts.kind == RecordKind::kBucket) {
+    TokenBucket bucket;
+    if (!parse_bucket(record, bucket)) {
+      return false;
+    }
+    update_expiry_queue(expiry_queue_, bucket.end);
+    keyspaces_.count_bucket(key, sign);
+    return true;
+  }
+  if (is_fence_watermark(parts)) {
+    FenceWatermark watermark;
+    if (!parse_watermark(record, watermark)) {
+      return false;
+    }
+    update_expiry_queue(expiry_queue_,
+                        MUTANT(fences_forgotten_in_snapshot) ? Stamp() : watermark.end);
+    return true;
+  }
+  if (parts.kind == RecordKind::kSpace) {
+    return parts.name == kSpaceName && keyspaces_.restore(parts.keyspace, record);
+  }
+  if (parts.kind == RecordKind::kIndex) {
+    return indexes_.update_derived_state(parts, record, sign);
+  }
+  KeyRecord found;
+  if (parts.name.size() > limits::kKeyBytesMax || !parse_key_record(record, found)) {
+    return false;
+  }
+  if (!(MUTANT(undo_forgets_expiry) && sign < 0)) {
+    update_expiry_queue(expiry_queue_, found.queued_at());
+  }
+  update_expiry_queue(field_expiry_queue_, found.field_expiry);
+  keyspaces_.count(parts.keyspace, usage_delta_of(parts.name, found, sign));
+  return true;
+}
+
+void KeyStore::clear() {
+  expiry_queue_.clear();
+  field_expiry_queue_.clear();
+  rows_.clear();
+  keyspaces_.clear();
+  indexes_.clear();
+  cardinalities_ = {};
+  entry_ = {};
+  work_ = 0;
+  steps_ = 0;
+}
+
+// Returns a hash of the table and the revision, for comparing replicas. A group creates its state
+// machines on first use, so one that was never written (revision 0) must not affect the hash.
+uint64_t KeyStore::digest() const {
+  const Revision revision = sequencer_.revision();
+  if (revision.none()) {
+    return table_.digest();
+  }
+  return table_.digest() + mix64(revision.value());
+}
+
+void KeyStore::check_field_ttls(std::string_view table_key, const KeyRecord& record) const {
+  Stamp earliest = Stamp::never();
+  if (record.item.type == redis::Type::kHash) {
+    redis::for_each_field_ttl(
+        table_, collection_header_of(record),
+        [&](std::string_view, Stamp expires) { earliest = std::min(earliest, expires); });
+  }
+  ASSERT(earliest == record.field_expiry);
+  ASSERT(earliest == Stamp::never() || field_expiry_queue_.contains(earliest, table_key));
+}
+
+void KeyStore::check_invariants() const {
+  table_.check_invariants();
+  expiry_queue_.check_invariants();
+  std::map<KeyspaceId, UsageDelta> recounted;
+  size_t expiring_delta = 0;
+  size_t with_field_ttls = 0;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    const TableKeyParts parts = parts_of(at.key());
+    const Stamp end = queue_time_of(at.key(), at.record());
+    if (end != Stamp::never()) {
+      ASSERT(expiry_queue_.contains(end, at.key()));
+      ++expiring_delta;
+    }
+    if (parts.kind == RecordKind::kKey) {
+      const KeyRecord record = key_record_of(at.record());
+      std::string decompressed;
+      const Item item = item_with_value(record, decompressed);
+      ASSERT(item.created <= item.modified && item.modified <= sequencer_.revision());
+      ASSERT(item.is_collection() || item.value.size() == item.value_bytes);
+      check_field_ttls(at.key(), record);
+      if (record.field_expiry != Stamp::never()) {
+        ++with_field_ttls;
+      }
+      recounted[parts.keyspace].add(usage_delta_of(parts.name, record, 1));
+    } else if (parts.kind == RecordKind::kSpace && !is_fence_watermark(parts)) {
+      recounted.try_emplace(parts.keyspace);
+    } else if (parts.kind == RecordKind::kIndex) {
+      ASSERT(!indexes_.indexes_of(parts.keyspace).empty());
+    }
+  }
+  ASSERT(expiring_delta == expiry_queue_.size() && with_field_ttls == field_expiry_queue_.size());
+  ASSERT(sequencer_.history().end() == sequencer_.revision());
+  keyspaces_.check_invariants(recounted);
+  rows_.check_invariants();
+  for (const KeyspaceId keyspace : indexes_.keyspaces()) {
+    ASSERT(!indexes_.indexes_of(keyspace).empty());
+    if (keyspaces_.is_live(keyspace)) {
+      indexes_.check_invariants(keyspace);
+    }
+  }
+}
+
+}  // namespace quorate::kv

@@ -1,0 +1,274 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/machine/keyspace_table.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+
+namespace quorate::kv {
+namespace {
+
+// Eviction runs in the background and lags behind writes. So a keyspace with an eviction policy
+// only rejects writes when it reaches twice its quota plus this slack.
+constexpr int64_t kEvictionLagKeys = 100'000;
+constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
+
+constexpr KeyspaceRecord kDefaultSpace;
+
+bool defines_quota(const KeyspaceRecord& record) {
+  return record.keys_max > 0 || record.bytes_max > 0;
+}
+
+TableKey keyspace_record_key(KeyspaceId keyspace) {
+  return {keyspace, RecordKind::kSpace, kSpaceName};
+}
+
+uint64_t nominal_size(int64_t keys, int64_t bytes) {
+  return static_cast<uint64_t>(keys) * kNominalOverheadBytes + static_cast<uint64_t>(bytes);
+}
+
+// Returns the size that is charged for a rate limit bucket: its key, plus four 8-byte numbers.
+uint64_t bucket_size(std::string_view table_key) { return table_key.size() + 32; }
+
+KeyspaceUsage usage_of(const UsageDelta& used) {
+  KeyspaceUsage usage;
+  usage.keys = static_cast<uint64_t>(used.keys);
+  usage.bytes = static_cast<uint64_t>(used.bytes);
+  usage.saved_bytes = static_cast<uint64_t>(used.saved_bytes);
+  usage.expiring = static_cast<uint64_t>(used.expiring);
+  return usage;
+}
+
+}  // namespace
+
+Status group_full_error() {
+  return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
+}
+
+void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& delta) {
+  KeyspaceState& state = keyspaces_[keyspace];
+  state.used.add(delta);
+  if (state.used.keys == 0) {
+    ASSERT(state.used == UsageDelta());
+    if (!state.has_record) {
+      keyspaces_.erase(keyspace);
+    }
+  }
+}
+
+void KeyspaceTable::count_bucket(std::string_view table_key, int64_t sign) {
+  const KeyspaceId parent = parent_keyspace(parts_of(table_key).keyspace);
+  uint64_t& sum = bucket_bytes_[parent];
+  sum += static_cast<uint64_t>(sign) * bucket_size(table_key);
+  if (sum == 0) {
+    bucket_bytes_.erase(parent);
+  }
+}
+
+Status KeyspaceTable::check_quota_for_bucket(std::string_view table_key) const {
+  if (nominal_bytes(table_) > kNominalBytesMax) {
+    return group_full_error();
+  }
+  const KeyspaceId parent = parent_keyspace(parts_of(table_key).keyspace);
+  const auto found = bucket_bytes_.find(parent);
+  const uint64_t sum = bucket_size(table_key) + (found == bucket_bytes_.end() ? 0 : found->second);
+  if (const uint64_t bytes_max = record(parent).bytes_max; bytes_max > 0 && sum > bytes_max) {
+    return Status(Code::kQuotaExceeded,
+                  "the rate limits of the keyspace have reached its quota of bytes");
+  }
+  return Status::success();
+}
+
+void KeyspaceTable::put(KeyspaceId keyspace, const KeyspaceRecord& record) {
+  table_.put(keyspace_record_key(keyspace).view(), encode_keyspace_record(record));
+  set_record(keyspace, record);
+}
+
+bool KeyspaceTable::restore(KeyspaceId keyspace, std::string_view record) {
+  KeyspaceRecord parsed;
+  const bool is_valid = parse_keyspace_record(record, parsed) && db_of(keyspace) == 0;
+  set_record(keyspace, parsed);
+  return is_valid;
+}
+
+// Sets a keyspace's settings, and updates has_any_quota_. All keyspaces are scanned only when a
+// quota is removed. A scan on every call would make restoring many keyspaces take quadratic time.
+void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record) {
+  KeyspaceState& state = keyspaces_[keyspace];
+  const bool had_quota = defines_quota(state.record);
+  state.has_record = true;
+  state.record = record;
+  if (defines_quota(record)) {
+    has_any_quota_ = true;
+  } else if (had_quota) {
+    has_any_quota_ = std::any_of(keyspaces_.begin(), keyspaces_.end(), [](const auto& each) {
+      return defines_quota(each.second.record);
+    });
+  }
+}
+
+void KeyspaceTable::clear() {
+  keyspaces_.clear();
+  bucket_bytes_.clear();
+  has_any_quota_ = false;
+}
+
+const KeyspaceRecord& KeyspaceTable::record(KeyspaceId keyspace) const {
+  const auto found = keyspaces_.find(parent_keyspace(keyspace));
+  return found == keyspaces_.end() ? kDefaultSpace : found->second.record;
+}
+
+Status KeyspaceTable::check_not_dropped(KeyspaceId keyspace) const {
+  if (!is_live(keyspace)) {
+    return Status(Reason::kKeyspaceDropped);
+  }
+  return Status::success();
+}
+
+std::vector<KeyspaceId> KeyspaceTable::dropping_keyspaces() const {
+  std::vector<KeyspaceId> found;
+  for (const auto& [keyspace, state] : keyspaces_) {
+    if (state.record.drop_state == KeyspaceRecord::DropState::kIsRemoved) {
+      found.push_back(keyspace);
+    }
+  }
+  return found;
+}
+
+bool KeyspaceTable::has_quota(KeyspaceId keyspace) const { return defines_quota(record(keyspace)); }
+
+Status KeyspaceTable::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
+                                  bool has_grown) const {
+  const uint64_t delta = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
+  if (!has_grown && delta > 0) {
+    if (nominal_bytes(table_) + delta > kNominalBytesMax) {
+      return group_full_error();
+    }
+    if (is_eviction_behind()) {
+      return Status(Reason::kOverloaded);
+    }
+  }
+  const auto found = keyspaces_.find(parent_keyspace(keyspace));
+  if (found == keyspaces_.end() || !found->second.has_record) {
+    return Status::success();
+  }
+  const KeyspaceRecord& quota = found->second.record;
+  if (quota.drop_state != KeyspaceRecord::DropState::kLives) {
+    return Status(Reason::kKeyspaceDropped);
+  }
+  UsageDelta used = quota_usage(found->first);
+  if (!has_grown) {
+    used.keys += static_cast<int64_t>(keys);
+    used.bytes += static_cast<int64_t>(delta);
+  }
+  // Eviction lags behind writes, so a keyspace with evictable keys may grow to twice its quota plus
+  // some slack. To allow that, subtract the slack from the usage and halve the rest. A write that
+  // alone fills the quota gets no such allowance, since eviction cannot make room for it. (Without
+  // a byte quota, bytes_max - 1 wraps around, so no write counts as that large.)
+  if (eviction_.may_evict(found->first, used.expiring) && delta <= quota.bytes_max - 1) {
+    used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
+    used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;
+  }
+  const bool is_full =
+      static_cast<uint64_t>(used.keys) > quota.keys_max && !MUTANT(quota_of_keys_unasked);
+  if (keys > 0 && quota.keys_max > 0 && is_full) {
+    return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of keys");
+  }
+  if (delta > 0 && quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max) {
+    return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of bytes");
+  }
+  return Status::success();
+}
+
+UsageDelta KeyspaceTable::quota_usage(KeyspaceId keyspace) const {
+  const auto found = keyspaces_.find(keyspace);
+  UsageDelta sum = found == keyspaces_.end() ? UsageDelta() : found->second.used;
+  for (auto db = keyspaces_.lower_bound(keyspace_of(keyspace, 1));
+       db != keyspaces_.end() && db->first <= keyspace_of(keyspace, kExtraDatabases); ++db) {
+    sum.add(db->second.used);
+  }
+  return sum;
+}
+
+bool KeyspaceTable::is_over_quota(KeyspaceId keyspace, const UsageDelta& used) const {
+  const KeyspaceRecord& quota = record(keyspace);
+  return (quota.keys_max > 0 && static_cast<uint64_t>(used.keys) > quota.keys_max) ||
+         (quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max);
+}
+
+uint64_t KeyspaceTable::evictable_bytes(KeyspaceId parent) const {
+  const auto policy = eviction_.policies().find(parent);
+  if (policy == eviction_.policies().end()) {
+    return 0;
+  }
+  const UsageDelta used = quota_usage(parent);
+  if (policy->second.starts_with("volatile")) {
+    return nominal_size(used.expiring, used.expiring_bytes);
+  }
+  return nominal_size(used.keys, used.bytes - used.saved_bytes);
+}
+
+uint64_t KeyspaceTable::evictable_bytes() const {
+  uint64_t bytes = 0;
+  for (const auto& [parent, policy] : eviction_.policies()) {
+    bytes += evictable_bytes(parent);
+  }
+  return bytes;
+}
+
+uint64_t KeyspaceTable::key_bytes() const {
+  uint64_t bytes = 0;
+  for (const auto& [keyspace, state] : keyspaces_) {
+    bytes += nominal_size(state.used.keys, state.used.bytes - state.used.saved_bytes);
+  }
+  return bytes;
+}
+
+KeyspaceUsage KeyspaceTable::usage(KeyspaceId keyspace) const {
+  const auto found = keyspaces_.find(keyspace);
+  if (found == keyspaces_.end()) {
+    return {};
+  }
+  KeyspaceUsage usage = usage_of(found->second.used);
+  usage.keys_max = found->second.record.keys_max;
+  usage.bytes_max = found->second.record.bytes_max;
+  return usage;
+}
+
+KeyspaceUsage KeyspaceTable::usage() const {
+  UsageDelta sum;
+  for (const auto& [keyspace, state] : keyspaces_) {
+    sum.add(state.used);
+  }
+  return usage_of(sum);
+}
+
+void KeyspaceTable::prefetch() const {
+  if (!keyspaces_.empty()) {
+    prefetch_address(&*keyspaces_.begin());
+  }
+}
+
+void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted) const {
+  ASSERT(recounted.size() == keyspaces_.size());
+  bool found_quota = false;
+  for (const auto& [keyspace, state] : keyspaces_) {
+    ASSERT(state.used == recounted.at(keyspace));
+    ASSERT(state.has_record == table_.find(keyspace_record_key(keyspace).view()).has_value());
+    ASSERT(record(keyspace).drop_state != KeyspaceRecord::DropState::kRemoved ||
+           state.used.keys == 0);
+    found_quota = found_quota || defines_quota(state.record);
+  }
+  ASSERT(found_quota == has_any_quota_);
+  std::map<KeyspaceId, uint64_t> bucket_bytes;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    if (const TableKeyParts parts = parts_of(at.key()); parts.kind == RecordKind::kBucket) {
+      bucket_bytes[parent_keyspace(parts.keyspace)] += bucket_size(at.key());
+    }
+  }
+  ASSERT(bucket_bytes == bucket_bytes_);
+}
+
+}  // namespace quorate::kv

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+// KeyspaceTable: tracks the keyspaces in one Raft group: their sizes, settings and quotas, and
+// whether they were dropped. Their names are in the catalogue (keyspaces.h).
+//
+// Invariants:
+//   1. A keyspace has an entry here if and only if it has keys or stored settings (a
+//      KeyspaceRecord). All data in this class can be rebuilt from the table.
+//   2. Redis databases 1 to 15 (SELECT) store no settings. They use their parent keyspace's.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "kv/machine/record.h"
+#include "kv/machine/redis_rows.h"
+#include "state/table.h"
+
+namespace quorate::kv {
+
+// The usage of a keyspace, or a change of it. `bytes` counts a compressed value with its original
+// size, and `saved_bytes` is the number of bytes that compression has saved.
+struct UsageDelta {
+  int64_t keys = 0;
+  int64_t bytes = 0;
+  int64_t saved_bytes = 0;
+  int64_t expiring = 0;        // the number of keys with a TTL
+  int64_t expiring_bytes = 0;  // the size of those keys, after compression
+  void add(const UsageDelta& other) {
+    keys += other.keys;
+    bytes += other.bytes;
+    saved_bytes += other.saved_bytes;
+    expiring += other.expiring;
+    expiring_bytes += other.expiring_bytes;
+  }
+  bool operator==(const UsageDelta&) const = default;
+};
+
+// The error for a write that would exceed the size limit of one Raft group (kNominalBytesMax).
+[[nodiscard]] Status group_full_error();
+
+class KeyspaceTable {
+ public:
+  KeyspaceTable(Table& table, const EvictionState& eviction) : table_(table), eviction_(eviction) {}
+
+  void count(KeyspaceId keyspace, const UsageDelta& delta);
+  // Counts the bucket of a rate limit that is added (`sign` is 1) or removed (-1).
+  void count_bucket(std::string_view table_key, int64_t sign);
+  void put(KeyspaceId keyspace, const KeyspaceRecord& record);
+  // Loads a record from a snapshot. Returns false if it is malformed.
+  [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
+  void clear();
+
+  // Returns the settings of a keyspace, or the defaults (live, no quota) if none are stored.
+  [[nodiscard]] const KeyspaceRecord& record(KeyspaceId keyspace) const;
+  [[nodiscard]] bool is_live(KeyspaceId keyspace) const {
+    return record(keyspace).drop_state == KeyspaceRecord::DropState::kLives;
+  }
+  // Fails if the keyspace was dropped.
+  [[nodiscard]] Status check_not_dropped(KeyspaceId keyspace) const;
+  // The keyspaces that were dropped, and still have records to remove.
+  [[nodiscard]] std::vector<KeyspaceId> dropping_keyspaces() const;
+  [[nodiscard]] bool has_any_quota() const { return has_any_quota_; }
+  [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
+  // Checks that the keyspace was not dropped and can grow by `keys` keys and `bytes` bytes. Set
+  // `has_grown` to check after a write, when the usage already includes the growth. The group's
+  // size limit and the progress of eviction are then not checked.
+  [[nodiscard]] Status check_quota(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
+                                   bool has_grown = false) const;
+  // The keys and bytes that count against the quota of a keyspace.
+  [[nodiscard]] UsageDelta quota_usage(KeyspaceId keyspace) const;
+  // Checks that the keyspace has room for a new rate limit bucket. The byte quota applies
+  // separately to buckets and to keys, because buckets cannot be evicted or flushed to make room
+  // for keys.
+  [[nodiscard]] Status check_quota_for_bucket(std::string_view table_key) const;
+  [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const UsageDelta& used) const;
+  // evictable_bytes() returns the total size of the keys that the eviction policy may remove, in
+  // the keyspace `parent` or in all keyspaces. key_bytes() returns the total size of all keys. The
+  // sizes include a fixed overhead per key (see nominal_bytes()), but no overhead per collection
+  // element.
+  [[nodiscard]] uint64_t evictable_bytes(KeyspaceId parent) const;
+  [[nodiscard]] uint64_t evictable_bytes() const;
+  [[nodiscard]] uint64_t key_bytes() const;
+  // True if writers add data faster than the leader evicts it, so they must wait.
+  [[nodiscard]] bool is_eviction_behind() const {
+    return eviction_.goal().has_value() && nominal_bytes(table_) > eviction_.goal()->ceiling &&
+           evictable_bytes() > 0;
+  }
+  [[nodiscard]] KeyspaceUsage usage(KeyspaceId keyspace) const;
+  // Returns the total usage of all keyspaces.
+  [[nodiscard]] KeyspaceUsage usage() const;
+  void prefetch() const;
+  // Checks the tracked usage against `recounted`. The caller computes `recounted` from the table,
+  // for every keyspace that has keys or stored settings.
+  void check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted) const;
+
+ private:
+  struct KeyspaceState {
+    UsageDelta used;
+    KeyspaceRecord record;
+    bool has_record = false;
+  };
+
+  void set_record(KeyspaceId keyspace, const KeyspaceRecord& record);
+
+  Table& table_;
+  const EvictionState& eviction_;
+  std::map<KeyspaceId, KeyspaceState> keyspaces_;
+  std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
+  bool has_any_quota_ = false;
+};
+
+}  // namespace quorate::kv

@@ -1,0 +1,1144 @@
+// SPDX-License-Identifier: Apache-2.0
+// RedisExecutor and RedisStore. This file runs Redis commands, and implements the store that they
+// work on. Most writes run on every replica. Scripts run "speculatively": only the leader runs
+// them, then undoes their writes and proposes those writes to Raft. The file also does the leader's
+// background work: freeing the elements of deleted collections, undoing blocking pops that were not
+// acknowledged, removing the subscriptions of dead nodes, and evicting keys.
+#include "kv/machine/redis_executor.h"
+
+#include <algorithm>
+#include <map>
+#include <set>
+#include <utility>
+
+#include "base/mutant.h"
+#include "base/prng.h"
+#include "base/shrink.h"
+#include "kv/machine/key_command_executor.h"
+#include "redis/messages.h"
+#include "redis/reply_allowance.h"
+#include "verb/bytes.h"
+#include "verb/call.h"
+
+namespace quorate::kv {
+namespace {
+
+using redis::kPipelineReplyBytes;
+
+// A speculative command, such as a script, runs only on the leader. The leader records the writes
+// and replies, and proposes them as a single command. This limit on their total size keeps that
+// command below the maximum size of a request.
+constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
+// A buffer that has grown beyond this is not kept for the next command.
+constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
+// A batch of pipelined commands stops early once it has done as much work as copying this many
+// bytes. The remaining commands need a new request, which an overloaded node can reject.
+constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
+// These two divisors limit how long it takes to apply one log entry. A batch of pipelined commands
+// stops early once it has used 1/64 of a command's work limit (WorkBudget::steps). Once a whole log
+// entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
+constexpr uint64_t kPipelineStepsDivisor = 64;
+constexpr uint64_t kEntryStepsDivisor = 16;
+// An error counts less than its size against the limit of a reply (ReplyWriter::weight()). With
+// more errors than this, the answer to a committed transaction might not fit into a frame.
+constexpr size_t kTransactionErrorsMax = 10'000;
+
+void reset_buffer(std::string& buffer) {
+  buffer.clear();
+  if (buffer.capacity() > kKeptBufferBytes) {
+    shrink_to_fit(buffer);
+  }
+}
+
+// Returns false for the commands that change keyspace settings or index definitions, which UndoLog
+// cannot roll back. The leader runs a batch with scripts ahead of the log and then rolls it back,
+// so it must skip these commands. A script that follows one of them is therefore run on a different
+// state than the replicas will have. replay() detects this by comparing digests, and the script is
+// retried.
+bool can_be_undone(const Command& command) {
+  return !std::holds_alternative<SetKeyspace>(command) &&
+         !std::holds_alternative<SetCompression>(command) &&
+         !std::holds_alternative<DropKeyspace>(command) &&
+         !std::holds_alternative<Cleanup>(command) &&
+         !std::holds_alternative<CreateIndex>(command) &&
+         !std::holds_alternative<DropIndex>(command);
+}
+
+Answer answer_of(Result<RedisBatchResult> result) {
+  if (!result.ok()) {
+    return result.status();
+  }
+  return std::move(*result);
+}
+
+// Stops a speculatively executed script as soon as its recorded writes (`effects`) are too large
+// for one Raft proposal. A running script calls its Yielder periodically. This class first passes
+// each such call on to `outer`, which lets the event loop run.
+class SpeculationYielder final : public Yielder {
+ public:
+  SpeculationYielder(Yielder* outer, const std::string& effects)
+      : outer_(outer), effects_(effects) {}
+  bool maybe_yield() override {
+    return (outer_ == nullptr || outer_->maybe_yield()) && effects_.size() <= kSpeculationBytesMax;
+  }
+
+ private:
+  Yielder* const outer_;
+  const std::string& effects_;
+};
+
+// True if a key that was missing at the time of WATCH may have been created and deleted again
+// since. EXEC must fail in that case. The table has no trace of such a key, so this searches the
+// replica's history of recent changes. If the history does not reach back far enough, it returns
+// true, and the client retries its transaction.
+bool may_have_been_created_and_deleted(const RedisBatch& batch, const ChangeHistory& history) {
+  std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
+  Revision first = history.end();
+  for (const RedisBatch::WatchedKey& watched : batch.watched) {
+    if (watched.modified.none()) {
+      const KeyspaceId keyspace = keyspace_of(batch.keyspace, watched.db);
+      absent.try_emplace({keyspace, watched.key}, watched.since);
+      first = std::min(first, watched.since);
+    }
+  }
+  if (first == history.end()) {
+    return false;
+  }
+  if (first < history.begin()) {
+    return true;
+  }
+  bool is_found = false;
+  history.visit(first, [&](const ChangeHistory::Entry& entry) {
+    const auto watched = absent.find({entry.keyspace, entry.change.key});
+    // Ignore expirations. A key that was past its TTL at the time of WATCH already counted as
+    // missing, so its later removal is not a change.
+    const Change::Kind kind = entry.change.kind;
+    is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
+               watched != absent.end() && entry.change.revision > watched->second;
+    return !is_found;
+  });
+  return is_found;
+}
+
+void configure_session(const RedisBatch& batch, redis::BatchContext& context) {
+  context.db = batch.db;
+  context.level = batch.level;
+  context.seed = batch.seed;
+  context.may_block = batch.kind == RedisBatch::Kind::kBlocking;
+}
+
+bool may_commit(RedisBatchResult::Outcome outcome) {
+  return outcome == RedisBatchResult::Outcome::kDone ||
+         outcome == RedisBatchResult::Outcome::kBlocked ||
+         outcome == RedisBatchResult::Outcome::kLargeReply ||
+         outcome == RedisBatchResult::Outcome::kNoReplyMemory;
+}
+
+RedisBatchResult::Outcome to_batch_outcome(redis::Outcome outcome) {
+  switch (outcome) {
+    case redis::Outcome::kWrites: return RedisBatchResult::Outcome::kWrites;
+    case redis::Outcome::kLargeReply: return RedisBatchResult::Outcome::kLargeReply;
+    default: return RedisBatchResult::Outcome::kTooLong;
+  }
+}
+
+// True if the batch is a transaction that only reads, or a pipeline that begins with a read. A
+// large reply can get lost, so the commands that have produced it must be safe to repeat.
+bool may_have_large_reply(const RedisBatch& batch, bool conditions_held) {
+  std::vector<std::string_view> words;
+  std::string error;
+  for (Reader reader(conditions_held ? batch.commands : batch.otherwise);
+       redis::read_command(reader, words);) {
+    const redis::Command* const command = redis::find_command(words, error);
+    if (command == nullptr || !command->is_plain_read()) {
+      return false;
+    }
+    if (batch.kind != RedisBatch::Kind::kAtomic) {
+      break;
+    }
+  }
+  return true;
+}
+
+}  // namespace
+
+ExecutionMode RedisExecutor::effort_of(std::string_view command) {
+  size_t position = 0;
+  if (command.size() >= 2) {
+    position = static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
+  }
+  if (position == position_of<RedisBatch, Command>()) {
+    // The byte after the tag is RedisBatch::is_speculative, so the command need not be decoded.
+    return command[1] != 0 ? ExecutionMode::kSpeculative : ExecutionMode::kLong;
+  }
+  if (position == position_of<Fenced, Command>()) {
+    const Result<Command> decoded = decode_command(command);
+    const RedisBatch* const batch = decoded.ok() ? redis_batch_of(*decoded) : nullptr;
+    if (batch != nullptr && batch->is_speculative) {
+      return ExecutionMode::kSpeculative;
+    }
+    return ExecutionMode::kLong;
+  }
+  const bool may_yield = command.size() >= SecondaryIndexes::kLargeDocumentBytes ||
+                         position == position_of<AcknowledgePops, Command>() ||
+                         position == position_of<PutMany, Command>() ||
+                         position == position_of<DeleteRange, Command>() ||
+                         position == position_of<ExpireDue, Command>();
+  return may_yield ? ExecutionMode::kLong : ExecutionMode::kShort;
+}
+
+redis::Outcome RedisExecutor::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
+                                   redis::ReplyWriter& reply, redis::LookupCounters& lookups) {
+  const RedisStore view(*this, batch.keyspace, now);
+  redis::BatchContext context{.view = view,
+                              .access = batch.access,
+                              .now = now,
+                              .db = batch.db,
+                              .level = batch.level,
+                              .seed = batch.seed,
+                              .steps_max = limits::kRedisReadStepsMax,
+                              .defers_large_reply = batch.accepts_large_reply};
+  const redis::Outcome outcome = redis::execute(context, words, reply);
+  if (outcome == redis::Outcome::kDone) {
+    lookups += context.lookups;
+  }
+  return outcome;
+}
+
+// ---- runs ---------------------------------------------------------------------------------------
+
+Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
+  if (query.level > state::kFormatLevel) {
+    return Status(Code::kUnavailable, "this replica runs an older release than the cluster");
+  }
+  if (query.kind == RedisBatch::Kind::kEffects) {
+    return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
+  }
+  const RedisStore view(*this, query.keyspace, now);
+  redis::BatchContext context{
+      .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
+  return answer_of(execute_batch(query, context));
+}
+
+Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context) {
+  if (is_entry_full() || (keys_.keyspaces().is_eviction_behind() &&
+                          command.kind != RedisBatch::Kind::kEffects && command.may_grow())) {
+    return Status(Reason::kOverloaded);
+  }
+  yielder_ = context.yielder;
+  if (command.kind == RedisBatch::Kind::kEffects) {
+    return replay(command, context);
+  }
+  const bool is_speculative = sequencer_.is_speculating() && command.is_speculative;
+  RETURN_IF_ERROR(keys_.keyspaces().check_not_dropped(command.keyspace));
+  RedisStore store(*this, command.keyspace, context.at, &command);
+  redis::BatchContext batch_context{.view = store,
+                                    .store = &store,
+                                    .access = command.access,
+                                    .now = context.at,
+                                    .yielder = context.yielder,
+                                    .steps_max = budget_.steps,
+                                    .memory_bytes_max = budget_.memory_bytes,
+                                    .is_clock_skewed = command.is_clock_skewed};
+  const bool is_atomic = command.kind == RedisBatch::Kind::kAtomic;
+  if (!is_speculative && !is_atomic) {
+    Result<RedisBatchResult> result = execute_batch(command, batch_context);
+    keys_.add_steps(batch_context.steps);
+    return answer_of(std::move(result));
+  }
+  SpeculationYielder yielder(context.yielder, effects_);
+  if (is_speculative) {
+    digest_ = keys_.digest();
+    if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
+      interpreter_ = make_interpreter_();
+    }
+    batch_context.yielder = &yielder;
+    batch_context.interpreter = interpreter_.get();
+    batch_context.effects = &effects_;
+  }
+  // A transaction uses store.begin(), so that the quota is checked once, at its commit. Pipelined
+  // commands each check the quota themselves, so they only need a savepoint for a rollback.
+  if (is_atomic) {
+    store.begin();
+  } else {
+    undo_.begin();
+  }
+  Result<RedisBatchResult> result = execute_batch(command, batch_context);
+  keys_.add_steps(batch_context.steps);
+  Status refusal = result.status();
+  if (result.ok() && may_commit(result->end)) {
+    if (is_atomic) {
+      refusal = store.commit();
+    } else {
+      undo_.end();
+    }
+    if (refusal.ok()) {
+      // Report the commands that scripts have called, for the audit log and for INFO.
+      result->destructive = std::move(batch_context.destructive_commands);
+      result->script_calls = std::move(batch_context.script_calls);
+      return std::move(*result);
+    }
+  }
+  undo_.undo(yielder_);
+  effects_.clear();
+  if (!refusal.ok()) {
+    return refusal.with_message(refusal.message() + "; the transaction was undone");
+  }
+  if (is_speculative && interpreter_ == nullptr) {
+    return Status(Code::kInvalidArgument, "this node cannot run scripts");
+  }
+  return Status(Code::kTooLarge,
+                "the transaction was stopped, took too long or changed too much; it was undone");
+}
+
+bool RedisExecutor::is_entry_full() const {
+  return keys_.steps() > budget_.steps / kEntryStepsDivisor;
+}
+
+uint64_t RedisExecutor::decompressed_by_compares(const RedisBatch& batch, Stamp now) const {
+  uint64_t bytes = 0;
+  for (const Compare& compare : batch.compares) {
+    const KeyRecord record = keys_.read(keyspace_of(batch.keyspace, batch.db), compare.key, now);
+    if (compare.what == Compare::Property::kValue && record.is_compressed) {
+      bytes += record.item.value_bytes;
+    }
+  }
+  return bytes;
+}
+
+bool RedisExecutor::conditions_hold(const RedisBatch& batch, Stamp now) const {
+  const auto is_unchanged = [&](const RedisBatch::WatchedKey& watched) {
+    const Item item = keys_.read(keyspace_of(batch.keyspace, watched.db), watched.key, now).item;
+    return item.modified == watched.modified && item.expiry_micros() == watched.ends;
+  };
+  const auto holds = [&](const Compare& compare) {
+    return kv::compare_holds(keys_, compare, keyspace_of(batch.keyspace, batch.db), now);
+  };
+  return std::all_of(batch.watched.begin(), batch.watched.end(), is_unchanged) &&
+         std::all_of(batch.compares.begin(), batch.compares.end(), holds);
+}
+
+// Runs the commands of `batch`. To detect a watched key that was created and deleted again, the
+// WATCH check needs the history of recent changes, which differs between replicas. So it uses the
+// history only if this replica alone runs the commands: in a read, or when the leader runs them
+// first and replicates only their writes.
+Result<RedisBatchResult> RedisExecutor::execute_batch(const RedisBatch& batch,
+                                                      redis::BatchContext& context) {
+  reset_buffer(replies_);
+  redis::ReplyWriter reply(replies_, batch.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
+  configure_session(batch, context);
+  has_unacked_pop_ = false;
+  const uint64_t decompressed_bytes = decompressed_by_compares(batch, context.now);
+  if (decompressed_bytes > limits::kKvWorkBytesMax) {
+    return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
+  }
+  context.steps += decompressed_bytes / kWorkPerStep;
+  // `is_local` means that no other replica runs these commands, so WATCH may use the history.
+  const bool is_local = context.store == nullptr || context.effects != nullptr;
+  RedisBatchResult result{
+      .held = conditions_hold(batch, context.now) &&
+              !(is_local && may_have_been_created_and_deleted(batch, keys_.sequencer().history()))};
+  if (context.store != nullptr) {
+    result.first_revision = sequencer_.revision().next();
+  }
+  if (batch.accepts_large_reply && context.effects != nullptr && large_replies_ != nullptr &&
+      may_have_large_reply(batch, result.held)) {
+    RETURN_IF_ERROR(run_large_read(batch, context, reply, result));
+  } else {
+    RETURN_IF_ERROR(run_commands(batch, context, reply, result));
+  }
+  if (result.end == RedisBatchResult::Outcome::kNoReplyMemory ||
+      (batch.kind == RedisBatch::Kind::kAtomic && result.end != RedisBatchResult::Outcome::kDone)) {
+    return RedisBatchResult{.end = result.end, .db = batch.db};
+  }
+  if (context.blocked.has_value() && !replies_.starts_with('-')) {
+    fill_blocked_result(*context.blocked, result);
+  }
+  result.db = context.db;
+  result.revision = sequencer_.revision();
+  result.replies = replies_;
+  result.has_unacked_pop = has_unacked_pop_;
+  result.lookups = context.lookups;
+  return result;
+}
+
+Status RedisExecutor::run_commands(const RedisBatch& batch, redis::BatchContext& context,
+                                   redis::ReplyWriter& reply, RedisBatchResult& result) {
+  const bool is_atomic = batch.kind == RedisBatch::Kind::kAtomic;
+  const uint64_t work_max = is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes;
+  uint64_t work = 0;
+  const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
+  size_t errors = 0;
+  for (PrefetchingReader reader(result.held ? batch.commands : batch.otherwise, keys_, context,
+                                words_);
+       reader.next();) {
+    if (work > work_max) {
+      if (is_atomic) {
+        result.end = RedisBatchResult::Outcome::kTooLong;
+      }
+      break;
+    }
+    if (!is_atomic && context.store != nullptr) {
+      if (context.steps + context.lua_steps > budget_.steps / kPipelineStepsDivisor ||
+          keys_.change_cost().memory_bytes > bytes_max) {
+        break;
+      }
+      // Reset the work limit for each pipelined command, so that batching cannot make it fail.
+      context.steps_max = context.steps + budget_.steps;
+      context.changed_bytes = 0;
+    }
+    const size_t begin = replies_.size();
+    // A read is deferred unless it is already in the place where it could get the higher limit: at
+    // the start of a speculative batch. A transaction that writes never gets that limit.
+    const bool is_last_attempt =
+        is_atomic ? context.store != nullptr : context.effects != nullptr && result.sizes.empty();
+    context.defers_large_reply = batch.accepts_large_reply && !is_last_attempt;
+    const uint64_t work_before = keys_.work();
+    const redis::Outcome outcome = execute_next(reader, context, reply, result.sizes.size());
+    if (const uint64_t added = keys_.work() - work_before; !is_atomic || added >= kLargeCopyBytes) {
+      work += added;
+    }
+    if (Status limit = std::exchange(context.limit, {}); is_atomic && !limit.ok()) {
+      return limit;
+    }
+    const bool is_stopped = outcome == redis::Outcome::kStopped;
+    if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
+      result.end = to_batch_outcome(outcome);
+      break;
+    }
+    result.sizes.push_back(replies_.size() - begin);
+    if (is_atomic) {
+      if (replies_[begin] == '-' && ++errors > kTransactionErrorsMax) {
+        return Status(Code::kTooLarge, "more than 10000 commands of the transaction have failed");
+      }
+      continue;
+    }
+    const size_t bytes = reply.weight() + (context.effects == nullptr ? 0 : effects_.size());
+    if (is_stopped || reply.is_full() || bytes > kPipelineReplyBytes) {
+      break;
+    }
+    reply.set_limit(limits::kRedisReplyBytesMax, nullptr);  // only the first reply may be large
+  }
+  return Status::success();
+}
+
+Status RedisExecutor::run_large_read(const RedisBatch& batch, redis::BatchContext& context,
+                                     redis::ReplyWriter& reply, RedisBatchResult& result) {
+  LargeReplyBuilder builder(*large_replies_, reply, context.yielder);
+  const Status status = run_commands(batch, context, reply, result);
+  if (status.ok() && result.end == RedisBatchResult::Outcome::kDone) {
+    result.large_reply_id = builder.finish();
+  }
+  if (!builder.lacks_memory()) {
+    return status;
+  }
+  result.end = RedisBatchResult::Outcome::kNoReplyMemory;
+  return Status::success();
+}
+
+void RedisExecutor::fill_blocked_result(const redis::BlockedResult& blocked,
+                                        RedisBatchResult& result) {
+  retry_command_.clear();
+  if (const std::vector<std::string>& retry_command = blocked.retry_command;
+      !retry_command.empty()) {
+    redis::append_command(std::vector<std::string_view>(retry_command.begin(), retry_command.end()),
+                          retry_command_);
+  }
+  result.end = RedisBatchResult::Outcome::kBlocked;
+  result.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
+  result.again = retry_command_;
+  result.retry_millis = blocked.retry_millis;
+}
+
+// Runs the reader's current command. If only the leader runs it, as with a script, its writes and
+// its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
+// known afterwards, so the command is undone if they turn out too large.
+redis::Outcome RedisExecutor::execute_next(const PrefetchingReader& reader,
+                                           redis::BatchContext& context, redis::ReplyWriter& reply,
+                                           size_t earlier_replies) {
+  const bool is_large_read = reply.weight_max() > limits::kRedisReplyBytesMax;
+  if (context.effects == nullptr || is_large_read) {
+    return reader.execute(reply);
+  }
+  const redis::ReplyWriter::Savepoint savepoint = reply.savepoint();
+  const size_t effects = effects_.size();
+  const redis::DbIndex effects_db = context.effects_db;
+  undo_.begin();
+  const redis::Outcome outcome = reader.execute(reply);
+  // The answer also has the length of each reply, which takes about one byte.
+  if (effects_.size() + replies_.size() + earlier_replies <= kSpeculationBytesMax) {
+    undo_.end();
+    return outcome;
+  }
+  undo_.undo(yielder_);
+  effects_.resize(effects);
+  context.effects_db = effects_db;
+  reply.roll_back_to(savepoint);
+  reply.error("TOOLARGE the changes and the response have more than 15 MiB; nothing was changed");
+  return redis::Outcome::kStopped;
+}
+
+// Only the leader runs a script, and it logs the script's writes and answer. Each replica calls
+// this function to apply those writes and return that answer. The writes are only valid for the
+// state and the timestamp that the leader used, so they are refused if either differs.
+Answer RedisExecutor::replay(const RedisBatch& effects, const ApplyContext& context) {
+  const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
+  if (!is_same) {
+    return Status(Code::kUnavailable,
+                  "the data changed after the command was executed speculatively; try again");
+  }
+  RedisStore store(*this, effects.keyspace, context.at);  // the leader has checked the quota
+  redis::BatchContext batch_context{.view = store,
+                                    .store = &store,
+                                    .access = effects.access,
+                                    .now = context.at,
+                                    .level = effects.level,
+                                    .yielder = context.yielder};
+  run_without_reply(batch_context, effects.commands);
+  return kv::decode_answer(effects.answer);
+}
+
+void RedisExecutor::run_without_reply(redis::BatchContext& context, std::string_view commands) {
+  redis::Outcome outcome = redis::Outcome::kDone;
+  for (PrefetchingReader reader(commands, keys_, context, words_);
+       outcome == redis::Outcome::kDone && reader.next();) {
+    replies_.clear();
+    redis::ReplyWriter reply(replies_, 2);
+    outcome = reader.execute(reply);
+    context.limit = {};
+  }
+  keys_.add_steps(context.steps);
+}
+
+// ---- speculative execution ----------------------------------------------------------------------
+
+void RedisExecutor::begin_speculation() {
+  ASSERT(undo_.is_idle());
+  undo_.begin();
+  sequencer_.set_speculating(true);
+}
+
+void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& context,
+                              SpeculationResult& result,
+                              const std::function<Answer(const Command&)>& apply) {
+  const Result<Command> command = decode_command(bytes);
+  if (effort_of(bytes) != ExecutionMode::kSpeculative) {
+    // The leader is running a batch ahead of the log, to record the writes of its scripts. This
+    // command is logged as it is, but apply it too, so that later scripts see its changes.
+    if (command.ok() && can_be_undone(*command)) {
+      (void)apply(*command);
+    }
+    return;
+  }
+  const uint64_t before = digest_ = keys_.digest();
+  reset_buffer(effects_);
+  const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
+  result = {.changes = keys_.digest() != before};
+  kv::encode(answer, result.answer);
+  reset_buffer(replies_);
+  RedisBatch effects{.kind = RedisBatch::Kind::kEffects,
+                     .commands = effects_,
+                     .digest = digest_,
+                     .at = context.at,
+                     .answer = result.answer};
+  if (command.ok()) {
+    const auto* const fenced = std::get_if<Fenced>(&*command);
+    effects.keyspace = redis_batch_of(*command)->keyspace;
+    effects.level = redis_batch_of(*command)->level;
+    if (fenced != nullptr && result.changes) {
+      begin_fenced(fenced->fence, result.command);
+    }
+  }
+  kv::encode(effects, result.command);
+}
+
+void RedisExecutor::end_speculation(Yielder* yielder) {
+  yielder_ = yielder;
+  undo_.undo(yielder_);
+  sequencer_.set_speculating(false);
+  keys_.end_entry();  // speculative work must not count against the entry's limit
+}
+
+// ---- the store ----------------------------------------------------------------------------------
+
+KeyHandle& RedisStore::handle_of(redis::DbKey key) const {
+  const KeyspaceId database = keyspace_of(parent_, key.db);
+  if (!handle_.has_value() || handle_->keyspace != database || handle_->name != key.key) {
+    handle_.emplace(database, key.key);
+  }
+  return *handle_;
+}
+
+KeyHandle& RedisStore::find_for_write(redis::DbKey key) {
+  KeyHandle& handle = handle_of(key);
+  keys_.find(handle, now_);
+  return handle;
+}
+
+redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
+  if (db_key.key.size() > limits::kKeyBytesMax || !keys_.read(handle_of(db_key), now_)) {
+    return {};
+  }
+  const KeyRecord& record = *handle_;
+  redis::KeyEntry key = record.item.as_redis_key();
+  key.field_expiry = record.field_expiry;
+  if (!record.is_compressed) {
+    key.value = record.stored;
+  } else {
+    key.value = with_value ? item_with_value(record, executor_.decompressed_).value : "";
+    key.was_decompressed = with_value;
+  }
+  return key;
+}
+
+// Returns the key's LFU counter, capped at UINT8_MAX - 1. Returns UINT8_MAX if the key is missing
+// or has expired. The lookup does not count as an access for LRU or LFU.
+uint8_t RedisStore::frequency_of(redis::DbKey db_key) const {
+  const TableKey key(keyspace_of(parent_, db_key.db), RecordKind::kKey, db_key.key);
+  if (!live_record(keys_.table(), key, now_).item.found()) {
+    return UINT8_MAX;
+  }
+  return std::min<uint8_t>(executor_.rows_.eviction().frequency_of(key.view(), now_),
+                           UINT8_MAX - 1);
+}
+
+std::string RedisStore::keys_prefix(redis::DbIndex db) const {
+  return std::string(TableKey(keyspace_of(parent_, db), RecordKind::kKey, {}).view());
+}
+
+Status RedisStore::put(redis::DbKey db_key, const redis::KeyEntry& key) {
+  return write(find_for_write(db_key), key, true);
+}
+
+Status RedisStore::patch(redis::DbKey key, redis::StringPatches patches) {
+  KeyHandle& handle = find_for_write(key);
+  if (keys_.can_patch(handle, patches)) {
+    keys_.patch(handle, patches);
+    return Status::success();
+  }
+  keys_.load_value(handle);
+  std::string& value = executor_.value_copy_.assign(handle.item.value);
+  for (const redis::StringPatch& each : patches) {
+    value.resize(std::max<size_t>(value.size(), each.end()));
+    each.bytes.copy(value.data() + each.offset, each.bytes.size());
+  }
+  // A large string is left uncompressed, so that its next change can be made in place.
+  return write(handle, {.value = value, .expires = handle.item.expires},
+               value.size() < kInPlaceBytesMin);
+}
+
+Status RedisStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress) {
+  if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
+    RETURN_IF_ERROR(keys_.indexes().check_unique(handle.keyspace, handle.name, key.value, now_));
+  }
+  keys_.write(handle, key, may_compress);
+  return Status::success();
+}
+
+void RedisStore::remove(redis::DbKey key, bool keeps_rows) {
+  keys_.remove(find_for_write(key), Change::Kind::kDelete, keeps_rows);
+}
+
+// An unchanged expiry time gets no revision, so the command is not among the effects of a script.
+// It must then change nothing at all, and so must not work on the expiry queue.
+void RedisStore::expire(redis::DbKey key, Stamp expires) {
+  KeyHandle& handle = handle_of(key);
+  keys_.find_without_cleanup(handle, now_);
+  keys_.touch(handle, expires);
+}
+
+void RedisStore::put_row(const Table::LookupHint& hint, std::string_view value) {
+  executor_.sequencer_.record_row_changes(1);
+  written_bytes_ += value.size();
+  executor_.rows_.put(hint, executor_.value_copy_.assign(value));
+}
+
+void RedisStore::erase_row(const Table::LookupHint& hint) {
+  executor_.sequencer_.record_row_changes(1);
+  executor_.rows_.erase(hint);
+}
+
+void RedisStore::insert_rows(std::span<const Table::Entry> rows) {
+  executor_.sequencer_.record_row_changes(rows.size());
+  for (const Table::Entry& row : rows) {
+    written_bytes_ += row.record.size();
+  }
+  executor_.rows_.insert_all(rows);
+}
+
+void RedisStore::erase_rows(std::span<const Table::Cursor> rows) {
+  executor_.sequencer_.record_row_changes(rows.size());
+  executor_.rows_.erase_all(rows);
+}
+
+void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
+  written_bytes_ += channel.size() + message.size();
+  executor_.sequencer_.bump_wake_count();
+  executor_.sequencer_.record_change(
+      parent_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
+                .key = channel,
+                .value = message});
+}
+
+void RedisStore::add_unacked_pop(redis::DbIndex db, std::string_view command) {
+  if (batch_ != nullptr && !batch_->pop_id.empty()) {
+    executor_.add_unacked_pop(*batch_, db, command);
+  }
+}
+
+void RedisStore::begin() {
+  if (depth_++ == 0) {
+    if (has_quota()) {
+      used_before_ = keys_.keyspaces().quota_usage(parent_);
+    } else {
+      used_before_ = UsageDelta();
+    }
+    starts_with_pop_.reset();
+    nominal_bytes_before_ = nominal_bytes(keys_.table());
+    memory_bytes_before_ = keys_.change_cost().memory_bytes;
+  }
+  executor_.undo_.begin();
+  collected_work_ = work();
+}
+
+void RedisStore::undo() {
+  --depth_;
+  executor_.undo_.undo(executor_.yielder_);
+  collected_work_ = work();
+}
+
+// A fraction of a step is left for the next call, so that the cost of a command does not depend on
+// how often it is collected.
+RedisStore::WriteCost RedisStore::collect_cost() {
+  const uint64_t steps = (work() - collected_work_) / kWorkPerStep;
+  collected_work_ += steps * kWorkPerStep;
+  return {steps, keys_.change_cost().memory_bytes - memory_bytes_before_};
+}
+
+// Only the outermost commit checks the quota, so it applies to the net growth of a whole script or
+// transaction. If single commands were rejected, a script could pop a job from one list and then
+// fail to push it to another.
+Status RedisStore::commit() {
+  if (depth_ == 1 && batch_ != nullptr) {
+    RETURN_IF_ERROR(check_growth());
+  }
+  --depth_;
+  executor_.undo_.end();
+  return Status::success();
+}
+
+Status RedisStore::check_growth() const {
+  const UsageDelta used = has_quota() ? keys_.keyspaces().quota_usage(parent_) : UsageDelta();
+  const int64_t bytes = used.bytes - used_before_.bytes;
+  const bool starts_with_pop = starts_with_pop_.value_or(false);
+  if (bytes > 0 && (batch_->growth == RedisBatch::GrowthPolicy::kNone ||
+                    (batch_->growth == RedisBatch::GrowthPolicy::kToDrain && !starts_with_pop))) {
+    return Status(Code::kQuotaExceeded, std::string(info_of(Reason::kShortOfMemory).message),
+                  Reason::kShortOfMemory);
+  }
+  if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
+    RETURN_IF_ERROR(keys_.check_room(parent_, has_more_keys ? 1 : 0, bytes, now_, true));
+  }
+  // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the Raft group has
+  // reached its size limit. So they may exceed that limit by 1/16.
+  const uint64_t bytes_max = kNominalBytesMax + (starts_with_pop ? kNominalBytesMax / 16 : 0);
+  if (nominal_bytes(keys_.table()) > std::max(nominal_bytes_before_, bytes_max)) {
+    return group_full_error();
+  }
+  return Status::success();
+}
+
+// The rest of this file is background work that the leader proposes: freeing the elements of
+// deleted collections, putting back popped elements whose delivery to a client was not confirmed,
+// removing the subscriptions of dead nodes, and evicting keys.
+namespace {
+
+constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
+// Number of keys that the leader samples for each key that it evicts.
+constexpr uint64_t kSamples = 5;
+// How long a request to evict keys (SetEvictionTarget) stays in effect. A node that is still over
+// its memory limit repeats the request well within this time, so eviction stops soon after the last
+// request.
+constexpr Duration kGoalLifetime = Duration::seconds(1);
+// How much the group's data may still grow during eviction before writers must wait. It is enough
+// for a few full batches of writes.
+constexpr uint64_t kGoalSlackBytes = 4 * limits::kBatchBytesTarget;
+constexpr Duration kEvictionRetryPause = Duration::millis(20);
+
+// Draws candidates for eviction from one database.
+class VictimSampler {
+ public:
+  struct Victim {
+    std::string_view name = {};  // empty if there is none
+    int64_t score = INT64_MAX;   // the key with the lowest worth is evicted
+    uint64_t quota_bytes = 0;
+    uint64_t nominal_bytes = 0;
+  };
+
+  VictimSampler(const KeyStore& keys, const EvictionState& eviction, KeyspaceId database, Stamp now)
+      : keys_(keys),
+        eviction_(eviction),
+        policy_(eviction.policies().at(parent_keyspace(database))),
+        is_volatile_(policy_.starts_with("volatile")),
+        // Under a volatile-* policy, sample from the expiry queue if it is smaller than the
+        // database. If few keys have a TTL, a sample of all keys would rarely include one.
+        samples_expiring_keys_(is_volatile_ &&
+                               keys.expiry_queue().size() < keys.keyspaces().usage(database).keys),
+        prefix_(TableKey(database, RecordKind::kKey, {}).view()),
+        end_(prefix_end(prefix_)),
+        now_(now) {}
+
+  // Samples a few keys, and returns the best one to evict. No key is returned twice.
+  Victim next(uint64_t& random) {
+    Victim best;
+    for (uint64_t sample = 0; sample < kSamples; ++sample) {
+      const Table::Cursor sampled = sample_key(++random);
+      if (!sampled.key().starts_with(prefix_)) {
+        continue;
+      }
+      const KeyRecord record = key_record_of(sampled.record());
+      const std::string_view name = sampled.key().substr(prefix_.size());
+      if ((is_volatile_ && record.item.expires == Stamp::never()) || chosen_.contains(name)) {
+        continue;
+      }
+      if (const int64_t score = score_of(sampled.key(), record.item); score < best.score) {
+        best = {name, score, name.size() + record.item.value_bytes,
+                sampled.key().size() + sampled.record().size() +
+                    collection_header_of(record).bytes + kNominalOverheadBytes};
+      }
+    }
+    chosen_.insert(best.name);
+    return best;
+  }
+
+ private:
+  [[nodiscard]] Table::Cursor sample_key(uint64_t random) const {
+    if (samples_expiring_keys_) {
+      return keys_.table().at_or_after(
+          keys_.expiry_queue().item_at(mix64(random) % keys_.expiry_queue().size()));
+    }
+    return keys_.table().random_between(prefix_, end_, random);
+  }
+
+  [[nodiscard]] int64_t score_of(std::string_view table_key, const Item& item) const {
+    if (policy_.ends_with("ttl")) {
+      return item.expires.micros();
+    }
+    if (policy_.ends_with("random")) {
+      return 0;
+    }
+    // Among keys of the same frequency, LFU evicts the least recently used one.
+    int64_t frequency = 0;
+    if (policy_.ends_with("lfu")) {
+      frequency = eviction_.frequency_of(table_key, now_);
+    }
+    return (frequency << 32) - eviction_.age_of(table_key, now_);
+  }
+
+  const KeyStore& keys_;
+  const EvictionState& eviction_;
+  const std::string_view policy_;
+  const bool is_volatile_;
+  const bool samples_expiring_keys_;
+  const std::string prefix_;
+  const std::string end_;
+  const Stamp now_;
+  std::set<std::string_view> chosen_;
+};
+
+uint64_t seed_at(Revision revision, Stamp now) {
+  return mix64(revision.value() + static_cast<uint64_t>(now.micros()));
+}
+
+}  // namespace
+
+Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
+  return AdminResult{rows_.sweep(std::min<uint64_t>(command.limit, limits::kExpireItemsMax))};
+}
+
+// ---- unacknowledged pops ------------------------------------------------------------------------
+
+void RedisExecutor::add_unacked_pop(const RedisBatch& batch, redis::DbIndex db,
+                                    std::string_view command) {
+  if (redis::setting_of(RedisStore(*this, batch.keyspace, {}), redis::kPopsSetting) == "once") {
+    return;
+  }
+  const Stamp end = Expiration::with_ttl(kUnackedPopTimeout).end(sequencer_.command_time(), {});
+  rows_.add_unacked_pop({end, batch.keyspace, db, batch.pop_id, command});
+  has_unacked_pop_ = true;
+}
+
+Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& context) {
+  std::string record;
+  for (const std::string_view pop_id : command.pop_ids) {
+    if (command.gives_back && is_entry_full()) {
+      break;  // The remaining pops time out later, and the leader then puts their elements back.
+    }
+    RedisRows::UnackedPop unacked;
+    if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
+        !MUTANT(holds_are_not_given_back)) {
+      requeue_unacked_pop(unacked, context);
+    }
+  }
+  return AdminResult{command.pop_ids.size()};
+}
+
+// If the delivery of a blocking pop to its client is not confirmed in time, this function puts the
+// element back, even if that exceeds the quota. If the key has been overwritten with another type
+// in the meantime, the element is dropped. The overwrite would also have destroyed it if it had
+// never been popped.
+void RedisExecutor::requeue_unacked_pop(const RedisRows::UnackedPop& unacked,
+                                        const ApplyContext& context) {
+  if (keys_.keyspaces().check_quota(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
+    return;  // the keyspace was dropped
+  }
+  yielder_ = context.yielder;
+  RedisStore store(*this, unacked.keyspace, context.at);
+  const redis::ClientAccess access;
+  redis::BatchContext batch_context{.view = store,
+                                    .store = &store,
+                                    .access = access,
+                                    .now = context.at,
+                                    .db = unacked.db,
+                                    .yielder = context.yielder};
+  run_without_reply(batch_context, unacked.command);
+}
+
+// ---- listeners ----------------------------------------------------------------------------------
+
+Answer RedisExecutor::run(const DropSubscriptions& command, const ApplyContext&) {
+  const uint64_t count = rows_.unsubscribe(command.listener);
+  if (count > 0) {
+    sequencer_.bump_wake_count();
+    sequencer_.record_change({}, {.kind = Change::Kind::kForgotten, .version = command.listener});
+  }
+  return AdminResult{count};
+}
+
+uint64_t RedisExecutor::publish(redis::KeyspaceEventClass event, std::string_view name,
+                                const KeyHandle& handle) {
+  RedisStore store(*this, parent_keyspace(handle.keyspace), sequencer_.command_time());
+  uint64_t steps = 0;
+  redis::notify(store, event, name, {db_of(handle.keyspace), handle.name},
+                [&steps](uint64_t added_steps) { steps += added_steps; });
+  return steps;
+}
+
+// ---- eviction -----------------------------------------------------------------------------------
+
+// A key is evicted even if it was written after the leader chose it: a cache may lose any key.
+Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
+  AdminResult result;
+  for (const std::string_view key : command.keys) {
+    if (keys_.is_work_limit_reached()) {
+      break;
+    }
+    KeyHandle handle(command.keyspace, key);
+    keys_.find(handle, context.at);
+    const KeyspaceId parent = parent_keyspace(command.keyspace);
+    if (handle.item.found() &&
+        rows_.eviction().may_evict(parent, handle.item.expires == Stamp::never() ? 0 : 1)) {
+      keys_.remove(handle, Change::Kind::kDelete);
+      keys_.notify(redis::KeyspaceEventClass::kEvicted, "evicted", handle);
+      ++result.steps;
+    }
+  }
+  if (!sequencer_.is_speculating()) {
+    evicted_keys_ += result.steps;
+  }
+  return result;
+}
+
+Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& context) {
+  std::optional<EvictionState::TargetSize> goal = rows_.eviction().goal();
+  if (goal.has_value() && goal->end <= context.at) {
+    goal.reset();
+  }
+  if (command.target != SetEvictionTarget::kNoTarget) {
+    const uint64_t target =
+        std::min(command.target, goal.has_value() ? goal->target : kNominalBytesMax);
+    const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kGoalSlackBytes;
+    goal = EvictionState::TargetSize{
+        .target = target,
+        .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
+        .end = Expiration::with_ttl(kGoalLifetime).end(context.at, {})};
+  }
+  rows_.store_goal(goal);
+  return AdminResult{};
+}
+
+uint64_t RedisExecutor::bytes_over_goal() const {
+  const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
+  const uint64_t bytes = nominal_bytes(keys_.table());
+  if (!goal.has_value() || bytes <= goal->target || keys_.keyspaces().evictable_bytes() == 0) {
+    return 0;
+  }
+  return bytes - goal->target;
+}
+
+bool RedisExecutor::must_evict(KeyspaceId parent) const {
+  const UsageDelta used = keys_.keyspaces().quota_usage(parent);
+  return rows_.eviction().may_evict(parent, used.expiring) &&
+         keys_.keyspaces().is_over_quota(parent, used);
+}
+
+bool RedisExecutor::is_eviction_due() const {
+  return bytes_over_goal() > 0 ||
+         std::ranges::any_of(rows_.eviction().policies(),
+                             [this](const auto& it) { return must_evict(it.first); });
+}
+
+// Picks the keyspace to evict from, with a probability proportional to its evictable bytes.
+// REQUIRES: some keyspace has evictable keys.
+KeyspaceId RedisExecutor::choose_keyspace(uint64_t random) const {
+  uint64_t position = random % keys_.keyspaces().evictable_bytes();
+  for (auto policy = rows_.eviction().policies().begin();; ++policy) {
+    const uint64_t bytes = keys_.keyspaces().evictable_bytes(policy->first);
+    if (position < bytes) {
+      return policy->first;
+    }
+    position -= bytes;
+  }
+}
+
+// Picks the database to evict from, with a probability proportional to its evictable keys.
+// REQUIRES: the keyspace has evictable keys.
+KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) const {
+  const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
+  const UsageDelta used = keys_.keyspaces().quota_usage(parent);
+  uint64_t position = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
+  for (redis::DbIndex db = 0;; ++db) {
+    const KeyspaceUsage usage = keys_.keyspaces().usage(keyspace_of(parent, db));
+    const uint64_t keys = is_volatile ? usage.expiring : usage.keys;
+    if (position < keys) {
+      return keyspace_of(parent, db);
+    }
+    position -= keys;
+  }
+}
+
+// Chooses keys to evict, and returns an encoded Evict command, or an empty string if it finds none.
+// It tries to free `excess` bytes and to bring the keyspace within its quota. The chosen keys go
+// through the log, because the LRU and LFU statistics differ between replicas.
+std::string RedisExecutor::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
+  uint64_t random = mix64(seed_at(sequencer_.revision(), now));
+  Evict evict{choose_database(parent, random)};
+  VictimSampler sampler(keys_, rows_.eviction(), evict.keyspace, now);
+  UsageDelta used = keys_.keyspaces().quota_usage(parent);
+  // The attempts are bounded: under a volatile policy, a sample may contain no key with a TTL.
+  for (size_t left = limits::kExpireItemsMax;
+       left > 0 && (excess > 0 || keys_.keyspaces().is_over_quota(parent, used)); --left) {
+    if (const VictimSampler::Victim victim = sampler.next(random); !victim.name.empty()) {
+      evict.keys.push_back(victim.name);
+      used.keys -= 1;
+      used.bytes -= static_cast<int64_t>(victim.quota_bytes);
+      excess -= std::min(excess, victim.nominal_bytes);
+    }
+  }
+  std::string bytes;
+  if (!evict.keys.empty()) {
+    kv::encode(Command(std::move(evict)), bytes);
+  }
+  return bytes;
+}
+
+// ---- expired fields of hashes -------------------------------------------------------------------
+
+// Returns an encoded command that removes expired fields from hashes of one database, or an empty
+// string. It skips dropped keyspaces, whose hashes are about to be deleted anyway.
+std::string RedisExecutor::expire_fields_command(Stamp now) const {
+  constexpr size_t kHashesMax = 256;
+  std::optional<KeyspaceId> database;
+  std::string commands;
+  size_t visited = 0;
+  (void)keys_.field_expiry_queue().for_each_due(now, [&](Stamp, std::string_view table_key) {
+    const TableKeyParts parts = parts_of(table_key);
+    if (database.value_or(parts.keyspace) == parts.keyspace &&
+        keys_.keyspaces().is_live(parent_keyspace(parts.keyspace))) {
+      database = parts.keyspace;
+      redis::append_command(std::array{redis::kExpireFieldsCommand, parts.name}, commands);
+    }
+    return ++visited < kHashesMax;
+  });
+  std::string bytes;
+  if (database.has_value()) {
+    kv::encode(
+        RedisBatch{
+            .keyspace = parent_keyspace(*database), .db = db_of(*database), .commands = commands},
+        bytes);
+  }
+  return bytes;
+}
+
+// ---- scheduling of background work --------------------------------------------------------------
+
+// Returns the time at which due_step() should be called next. A node's Pub/Sub subscriptions are
+// removed when its heartbeats stop, but only due_step() has access to the times of the heartbeats.
+// So while any node has subscriptions, this returns "immediately", and due_step() computes how long
+// to wait.
+Stamp RedisExecutor::next_due() const {
+  const bool has_work =
+      rows_.has_garbage() || !rows_.subscribed_nodes().empty() || is_eviction_due();
+  const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
+  if (has_work) {
+    return Stamp();
+  }
+  return std::min({rows_.next_pop_expiry(), keys_.field_expiry_queue().next(),
+                   goal.has_value() ? goal->end : Stamp::never()});
+}
+
+ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeats,
+                                       uint64_t sweep_items) const {
+  ExpiryDecision step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
+  AcknowledgePops release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
+  if (!release.pop_ids.empty()) {
+    kv::encode(Command(std::move(release)), step.command);
+    return step;
+  }
+  for (const auto& [listener, subscribed_node] : rows_.subscribed_nodes()) {
+    const Duration silence = heartbeats.silence_of(ServiceId::kKv, std::to_string(listener));
+    const Duration left =
+        kListenerSilenceMax - std::min(silence, now - subscribed_node.subscribed_at);
+    if (left <= Duration()) {
+      kv::encode(Command(DropSubscriptions{listener}), step.command);
+      return step;
+    }
+    step.pause = std::min(step.pause, left);
+  }
+  if (const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
+      goal.has_value()) {
+    if (goal->end <= now) {
+      kv::encode(Command(SetEvictionTarget{SetEvictionTarget::kNoTarget}), step.command);
+      return step;
+    }
+    step.pause = std::min(step.pause, goal->end - now);
+  }
+  for (const auto& [keyspace, policy] : rows_.eviction().policies()) {
+    if (step.command.empty() && must_evict(keyspace)) {
+      step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
+    }
+  }
+  // The elements of deleted collections count towards the table's size until a background
+  // SweepDeleted has freed them. Do not evict before that, or live keys would be removed
+  // needlessly.
+  if (const uint64_t excess = bytes_over_goal();
+      step.command.empty() && excess > 0 && !rows_.has_garbage()) {
+    const KeyspaceId parent = choose_keyspace(seed_at(sequencer_.revision(), now));
+    step = {choose_victims(parent, excess, now), kEvictionRetryPause};
+  }
+  if (const Stamp next = keys_.field_expiry_queue().next(); next > now) {
+    step.pause = std::min(now + step.pause, next) - now;
+  } else if (step.command.empty() || now.micros() % 5 == 1) {
+    // A full cache evicts all the time, which would starve the removal of expired hash fields. So
+    // that removal takes priority in about one call out of five.
+    if (std::string command = expire_fields_command(now); !command.empty()) {
+      step.command = std::move(command);
+    }
+  }
+  if (step.command.empty() && rows_.has_garbage()) {
+    kv::encode(Command(SweepDeleted{sweep_items}), step.command);
+  }
+  return step;
+}
+
+}  // namespace quorate::kv

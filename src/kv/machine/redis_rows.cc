@@ -1,0 +1,361 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/machine/redis_rows.h"
+
+#include <algorithm>
+
+#include "base/hash.h"
+#include "base/prng.h"
+#include "redis/collection.h"
+#include "redis/messages.h"
+
+namespace quorate::kv {
+namespace {
+
+constexpr char kEvictionGoal[] = {static_cast<char>(RecordKind::kCleanupTask), 'e', 0};
+constexpr char kGarbage[] = {static_cast<char>(RecordKind::kCleanupTask), 'g', 0};
+constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'h', 0};
+// Deleting a collection erases this many of its records at once. The rest are erased in the
+// background.
+constexpr uint64_t kRowsErasedAtOnce = 16;
+// With fewer rows for each step, the log entry of a sweep would cost more than its work.
+constexpr uint64_t kRowsPerSweepStep = 16;
+// A blocking pop, such as BLPOP, has an id by which it is acknowledged (see UnackedPop). The id is
+// a connection id of this many bytes, followed by the pop's number.
+constexpr size_t kConnectionBytes = 16;
+constexpr size_t kUseSlots = 1 << 20;
+// The parameters of the LFU counter, with Redis's defaults. A new key starts above zero, so that it
+// is not evicted before it can be used again. About a million accesses saturate the counter.
+constexpr uint8_t kCountOfNewKey = 5;
+constexpr uint64_t kCountLogFactor = 10;
+constexpr uint32_t kTicksPerMinute = 15'000;
+constexpr size_t kMetaKindAt = 2 + sizeof(uint32_t);
+
+bool parse_unacked_pop(std::string_view record, RedisRows::UnackedPop& unacked) {
+  Reader reader(record);
+  unacked = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
+  return reader.ok() && unacked.end != Stamp::never() &&
+         unacked.keyspace.value() <= kBeforeDatabases && unacked.db < redis::kDatabases;
+}
+
+std::string unacked_pop_key(std::string_view pop_id) {
+  return kUnackedPopPrefix + std::string(pop_id.substr(0, kConnectionBytes));
+}
+
+bool is_meta_row(std::string_view key, redis::MetaRowKind meta_rows) {
+  return key.size() > kMetaKindAt && key[0] == redis::kRowMark && key[1] == 0 &&
+         key[kMetaKindAt] == static_cast<char>(meta_rows);
+}
+
+// No in-memory data is derived from the elements of collections.
+bool is_element_row(std::string_view key) {
+  return key.size() > 1 && key[0] == redis::kRowMark && key[1] != 0;
+}
+
+bool is_subscription(std::string_view table_key) {
+  return is_meta_row(table_key, redis::MetaRowKind::kSubscriptions);
+}
+
+}  // namespace
+
+void RedisRows::put(const Table::LookupHint& hint, std::string_view record) {
+  const std::string_view key = hint.key();
+  const bool is_valid = (!hint.found() || update_derived_state(key, table_.record(hint), -1)) &&
+                        update_derived_state(key, record, 1);
+  ASSERT(is_valid);
+  if (hint.found()) {
+    change_cost_.charge_update(key.size(), table_.record(hint).size(), record.size());
+  } else {
+    change_cost_.charge_insert(key.size(), record.size());
+  }
+  table_.put(hint, {record, {}});
+}
+
+void RedisRows::erase(const Table::LookupHint& hint) {
+  note_erased(hint.key(), table_.record(hint));
+  table_.erase(hint);
+}
+
+void RedisRows::insert_all(std::span<const Table::Entry> rows) {
+  for (const auto& [key, record] : rows) {
+    const bool is_valid = update_derived_state(key, record, 1);
+    ASSERT(is_valid);
+    change_cost_.charge_insert(key.size(), record.size());
+  }
+  table_.insert_all(rows);
+}
+
+void RedisRows::erase_all(std::span<const Table::Cursor> rows) {
+  for (const Table::Cursor& row : rows) {
+    note_erased(row.key(), row.record());
+  }
+  table_.erase_all(rows);
+}
+
+void RedisRows::note_erased(std::string_view key, std::string_view record) {
+  const bool is_valid = is_element_row(key) || update_derived_state(key, record, -1);
+  ASSERT(is_valid);
+  change_cost_.charge_erase(key.size(), record.size());
+}
+
+bool RedisRows::update_derived_state(std::string_view key, std::string_view record, int64_t sign) {
+  if (key.starts_with(kGarbage)) {
+    garbage_count_ += static_cast<uint64_t>(sign);
+    return key.size() > 4 && key[2] == redis::kRowMark;
+  }
+  if (key.front() != redis::kRowMark) {
+    if (key == kEvictionGoal) {
+      Reader reader(record);
+      const EvictionState::TargetSize goal{reader.varint(), reader.varint(), reader.stamp()};
+      eviction_.set_goal(sign > 0 ? std::optional(goal) : std::nullopt);
+      return reader.done();
+    }
+    UnackedPop unacked;
+    if (!parse_unacked_pop(record, unacked) || key != unacked_pop_key(unacked.pop_id)) {
+      return false;
+    }
+    if (sign > 0) {
+      unacked_pops_.add(unacked.end, key);
+    } else {
+      unacked_pops_.remove(unacked.end, key);
+    }
+  } else if (is_subscription(key)) {
+    if (key.size() < kMetaKindAt + sizeof(uint64_t)) {
+      return false;
+    }
+    const auto listener = subscribed_nodes_.try_emplace(redis::listener_of(key)).first;
+    auto& [rows, subscribed_at] = listener->second;
+    if (sign > 0) {
+      rows.emplace(key);
+      subscribed_at = sequencer_.command_time();
+    } else {
+      rows.erase(rows.find(key));
+      if (rows.empty()) {
+        subscribed_nodes_.erase(listener);
+      }
+    }
+  } else if (is_meta_row(key, redis::MetaRowKind::kSettings) &&
+             key.substr(kMetaKindAt + 1) == redis::kPolicySetting && record != "noeviction") {
+    const KeyspaceId keyspace(
+        static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
+    if (sign > 0) {
+      eviction_.add_policy(keyspace, record);
+    } else {
+      eviction_.remove_policy(keyspace);
+    }
+  }
+  return true;
+}
+
+void RedisRows::clear() {
+  garbage_count_ = 0;
+  unacked_pops_.clear();
+  subscribed_nodes_.clear();
+  eviction_.clear();
+}
+
+// ---- garbage ------------------------------------------------------------------------------------
+
+void RedisRows::drop(const redis::CollectionHeader& collection_header) {
+  if (collection_header.id != 0) {
+    drop_prefix(redis::rows_prefix(collection_header.id), kRowsErasedAtOnce);
+  }
+}
+
+void RedisRows::drop_meta_rows(KeyspaceId keyspace) {
+  drop_prefix(redis::meta_rows_prefix(keyspace.value()), 0);
+}
+
+void RedisRows::drop_prefix(const std::string& prefix, uint64_t immediate_rows_max) {
+  if (!erase_rows(prefix, 1, immediate_rows_max)) {
+    put(kGarbage + prefix, {});
+  }
+}
+
+bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& left) {
+  // A batch stays in the CPU cache until it is erased.
+  constexpr uint64_t kBatchStepsMax = 16;
+  constexpr uint64_t kBytesPerStep = 8'192;
+  std::vector<Table::Cursor> batch;
+  for (;; batch.clear()) {
+    Table::Cursor at = table_.at_or_after(prefix);
+    const auto has_more = [&] { return at.valid() && at.key().starts_with(prefix); };
+    uint64_t bytes = 0;
+    const uint64_t steps_max = std::min(left, kBatchStepsMax);
+    // This avoids a division by `rows_per_step`, which would cost as much as visiting the row.
+    const auto has_room = [&] {
+      return batch.size() + bytes / kBytesPerStep * rows_per_step < steps_max * rows_per_step;
+    };
+    for (; has_more() && has_room(); at.next()) {
+      batch.push_back(at);
+      bytes += at.key().size() + at.record().size();
+    }
+    const bool is_done = !has_more();
+    erase_all(batch);
+    left -= std::min(left, batch.size() / rows_per_step + bytes / kBytesPerStep);
+    if (is_done || left == 0) {
+      return is_done;
+    }
+  }
+}
+
+uint64_t RedisRows::sweep(uint64_t max) {
+  uint64_t left = max;
+  while (garbage_count_ > 0 && left > 0) {
+    const std::string key(table_.at_or_after(kGarbage).key());
+    if (erase_rows(std::string_view(key).substr(2), kRowsPerSweepStep, left)) {
+      erase(key);
+      if (left > 0) {
+        --left;
+      }
+    }
+  }
+  return max - left;
+}
+
+// ---- unacknowledged pops and listeners ----------------------------------------------------------
+
+void RedisRows::add_unacked_pop(const UnackedPop& unacked) {
+  std::string record;
+  Writer writer(record);
+  writer.stamp(unacked.end);
+  writer.id(unacked.keyspace);
+  writer.u8(unacked.db);
+  writer.bytes(unacked.pop_id);
+  writer.raw(unacked.command);
+  put(unacked_pop_key(unacked.pop_id), record);
+}
+
+// Each connection's latest blocking pop is recorded, so that its element can be put back if the
+// client never receives it. This erases that record. The pop ids are compared, so that a late call
+// cannot erase the record of a newer pop.
+bool RedisRows::remove_unacked_pop(std::string_view pop_id, std::string& record,
+                                   UnackedPop& unacked) {
+  const std::string key = unacked_pop_key(pop_id);
+  record = table_.find(key).value_or("");
+  if (!parse_unacked_pop(record, unacked) || unacked.pop_id != pop_id) {
+    return false;
+  }
+  erase(key);
+  return true;
+}
+
+std::vector<std::string_view> RedisRows::expired_pop_ids(Stamp now) const {
+  std::vector<std::string_view> pop_ids;
+  (void)unacked_pops_.for_each_due(now, [&](Stamp, std::string_view key) {
+    UnackedPop unacked;
+    (void)parse_unacked_pop(*table_.find(key), unacked);
+    pop_ids.push_back(unacked.pop_id);
+    return pop_ids.size() < limits::kExpireItemsMax;
+  });
+  return pop_ids;
+}
+
+uint64_t RedisRows::subscriptions_of(uint64_t listener) const {
+  const auto found = subscribed_nodes_.find(listener);
+  if (found == subscribed_nodes_.end()) {
+    return 0;
+  }
+  return found->second.rows.size();
+}
+
+uint64_t RedisRows::unsubscribe(uint64_t listener) {
+  const uint64_t count = std::min<uint64_t>(subscriptions_of(listener), limits::kExpireItemsMax);
+  for (uint64_t done = 0; done < count; ++done) {
+    erase(std::string(*subscribed_nodes_.at(listener).rows.begin()));
+  }
+  return count;
+}
+
+void RedisRows::check_invariants() const {
+  unacked_pops_.check_invariants();
+  std::set<std::string> owned;
+  std::set<std::string> with_rows;
+  uint64_t garbage = 0;
+  uint64_t unacked_pops = 0;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    const RecordKind kind = parts_of(at.key()).kind;
+    if (kind == RecordKind::kKey) {
+      const redis::CollectionHeader collection_header =
+          collection_header_of(key_record_of(at.record()));
+      const bool is_new = collection_header.id == 0 ||
+                          owned.insert(redis::rows_prefix(collection_header.id)).second;
+      ASSERT(is_new, "a key's collection id is used by another key or marked for deletion");
+    } else if (kind == RecordKind::kRow && at.key()[1] != 0) {
+      with_rows.emplace(at.key().substr(0, 2 + static_cast<uint8_t>(at.key()[1])));
+    } else if (at.key().starts_with(kGarbage)) {
+      const bool is_new = owned.emplace(at.key().substr(2)).second;
+      ASSERT(is_new, "the elements of a live key are marked for deletion");
+      ++garbage;
+    } else if (kind == RecordKind::kCleanupTask && at.key() != kEvictionGoal) {
+      ++unacked_pops;
+    }
+  }
+  ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
+         "found collection elements that belong to no key");
+  ASSERT(garbage == garbage_count_ && unacked_pops == unacked_pops_.size());
+  ASSERT(eviction_.goal().has_value() == table_.find(kEvictionGoal).has_value());
+}
+
+// ---- eviction -----------------------------------------------------------------------------------
+
+void RedisRows::store_goal(const std::optional<EvictionState::TargetSize>& goal) {
+  if (goal.has_value()) {
+    std::string record;
+    Writer writer(record);
+    writer.varint(goal->target);
+    writer.varint(goal->ceiling);
+    writer.stamp(goal->end);
+    put(kEvictionGoal, record);
+  } else if (eviction_.goal().has_value()) {
+    erase(kEvictionGoal);
+  }
+}
+
+void EvictionState::add_policy(KeyspaceId keyspace, std::string_view policy) {
+  policies_.emplace(keyspace, policy);
+  used_at_.resize(kUseSlots);
+  if (policy.ends_with("lfu")) {
+    counts_.resize(kUseSlots);
+  }
+}
+
+void EvictionState::update_slot(size_t slot, Stamp now) const {
+  if (!counts_.empty()) {
+    uint8_t count = decayed_count(slot, now);
+    if (count < kCountOfNewKey) {
+      count = kCountOfNewKey;
+    } else if (count < UINT8_MAX &&
+               mix64(++random_state_) %
+                       ((uint64_t{count} - kCountOfNewKey) * kCountLogFactor + 1) ==
+                   0) {
+      ++count;
+    }
+    counts_[slot] = count;
+  }
+  used_at_[slot] = tick_of(now);
+}
+
+uint8_t EvictionState::decayed_count(size_t slot, Stamp now) const {
+  if (counts_.empty()) {
+    return 0;
+  }
+  // Clamp the idle time at zero. `now` may be the timestamp of a write, and a read may already have
+  // stored a slightly later access time in used_at_.
+  const auto idle = std::max(static_cast<int32_t>(tick_of(now) - used_at_[slot]), 0);
+  const uint32_t minutes =
+      (used_at_[slot] % kTicksPerMinute + static_cast<uint32_t>(idle)) / kTicksPerMinute;
+  return static_cast<uint8_t>(counts_[slot] - std::min<uint32_t>(counts_[slot], minutes));
+}
+
+bool EvictionState::may_evict(KeyspaceId keyspace, int64_t expiring) const {
+  const auto policy = policies_.find(keyspace);
+  return policy != policies_.end() && (policy->second.starts_with("allkeys") || expiring > 0);
+}
+
+size_t EvictionState::slot_of(std::string_view table_key) const {
+  return hash64(table_key) % used_at_.size();
+}
+
+void EvictionState::remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
+
+}  // namespace quorate::kv

@@ -1,0 +1,306 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/machine/state.h"
+
+#include <algorithm>
+#include <type_traits>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/text.h"
+#include "kv/machine/redis_executor.h"
+
+namespace quorate::kv {
+namespace {
+
+constexpr uint8_t kImageVersion = 5;
+constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
+
+// Returns value * part / whole, or zero if `whole` is zero.
+uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
+  if (whole == 0) {
+    return 0;
+  }
+  return static_cast<uint64_t>(static_cast<unsigned __int128>(value) * part / whole);
+}
+
+}  // namespace
+
+State::State(const Options& options)
+    : table_(redis::kRowMark),
+      sequencer_(options.history_bytes_max),
+      redis_(std::make_unique<RedisExecutor>(
+          keys_, sequencer_, rows_, undo_,
+          RedisExecutor::Options{options.make_interpreter, options.budget, options.large_replies})),
+      cleanup_items_(options.cleanup_items) {}
+
+State::~State() = default;
+
+Result<Command> State::decode_command(std::string_view bytes) {
+  Result<kv::Command> command = kv::decode_command(bytes);
+  if (const RedisBatch* const batch = command.ok() ? redis_batch_of(*command) : nullptr) {
+    if (Status status = batch->check_supported(); !status.ok()) {
+      command = std::move(status);
+    }
+  }
+  return command;
+}
+
+// Returns false if the log entry has used up its work limit. The command is then rejected, but may
+// be retried at once, because the retry is part of a new entry with a fresh limit.
+bool State::begin(const ApplyContext& context) {
+  if (!keys_.begin(context)) {
+    return false;
+  }
+  key_commands_.begin();
+  return true;
+}
+
+template <class V>
+Answer State::run(const V& command, const ApplyContext& context) {
+  if constexpr (std::is_same_v<V, Fenced>) {
+    // Record the fencing token before the command runs. The token proves that this client is the
+    // newest holder of the lock, so older tokens must be rejected even if the command fails.
+    const KeyspaceId keyspace = std::visit([](const auto& op) { return op.keyspace; }, command.op);
+    RETURN_IF_ERROR(check_and_record_fence(keys_, keyspace, command.fence, context.at));
+    return std::visit([&](const auto& op) { return run(op, context); }, command.op);
+  } else if constexpr (std::is_same_v<V, RateLimit>) {
+    return take_tokens(keys_, command, context.at);
+  } else if constexpr (std::is_same_v<V, RedisBatch> || std::is_same_v<V, AcknowledgePops>) {
+    // work() must count only work that blocks the event loop. These commands can yield to the loop,
+    // so their work is added to paused_work_, which work() leaves out.
+    const uint64_t work = table_.work();
+    Answer answer = redis_->run(command, context);
+    paused_work_ += table_.work() - work;
+    return answer;
+  } else if constexpr (requires { redis_->run(command, context); }) {
+    return redis_->run(command, context);
+  } else if constexpr (requires { keyspace_commands_.run(command, context); }) {
+    return keyspace_commands_.run(command, context);
+  } else {
+    return key_commands_.run(command, context);
+  }
+}
+
+Answer State::apply(const Command& command, const ApplyContext& context) {
+  if (!begin(context)) {
+    return Status(Reason::kOverloaded);
+  }
+  return std::visit([&](const auto& fields) { return run(fields, context); }, command);
+}
+
+// A Put bypasses the Command and Answer variants, because constructing, moving and destroying them
+// costs as much as the update of the table.
+bool State::try_fast_apply(std::string_view bytes, const ApplyContext& context,
+                           std::string* answer) {
+  Put put;
+  if (!decode(bytes, put)) {
+    return false;
+  }
+  PutResult put_result;
+  const Status refusal =
+      begin(context) ? key_commands_.put(put, context, put_result) : Status(Reason::kOverloaded);
+  if (answer != nullptr) {
+    if (refusal.ok()) {
+      kv::encode(put_result, *answer);
+    } else {
+      encode_status(refusal, *answer);
+    }
+  }
+  return true;
+}
+
+Answer State::query(const Query& query, Stamp now) const {
+  queries_.begin();
+  const auto answer = [&]<class V>(const V& fields) -> Answer {
+    if constexpr (std::is_same_v<V, RedisBatch>) {
+      return redis_->run_query(fields, now);
+    } else if constexpr (std::is_same_v<V, RenewSubscriptions>) {
+      return AdminResult{rows_.subscriptions_of(fields.listener)};
+    } else {
+      return queries_.answer(fields, now);
+    }
+  };
+  return std::visit(answer, query);
+}
+
+// ---- Redis --------------------------------------------------------------------------------------
+
+redis::Outcome State::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
+                           redis::ReplyWriter& reply, redis::LookupCounters& lookups) const {
+  return redis_->read(batch, words, now, reply, lookups);
+}
+
+ExecutionMode State::effort_of(std::string_view command) {
+  return RedisExecutor::effort_of(command);
+}
+
+void State::begin_speculation() { redis_->begin_speculation(); }
+
+void State::speculate(std::string_view command, const ApplyContext& context,
+                      SpeculationResult& result) {
+  redis_->speculate(command, context, result,
+                    [&](const Command& it) { return apply(it, context); });
+}
+
+void State::end_speculation(Yielder* yielder) { redis_->end_speculation(yielder); }
+
+void State::subjects(const Query& query, std::vector<std::string>& out) const {
+  if (const auto* const renewal = std::get_if<RenewSubscriptions>(&query)) {
+    if (rows_.subscriptions_of(renewal->listener) > 0) {
+      out.push_back(std::to_string(renewal->listener));
+    }
+  }
+}
+
+bool State::has_subject(std::string_view subject) const {
+  uint64_t listener = 0;
+  return parse_whole_number(subject, listener) && rows_.subscriptions_of(listener) > 0;
+}
+
+// ---- scheduling of background work --------------------------------------------------------------
+
+Stamp State::next_due() const {
+  constexpr Stamp kLatest = Stamp::from_micros(INT64_MAX / 1'000);
+  Stamp next;
+  if (!keyspace_commands_.has_work()) {
+    next = std::min(keys_.next_expiry(), redis_->next_due());
+  }
+  if (next == Stamp::never()) {
+    return next;
+  }
+  return std::min(next, kLatest);
+}
+
+// Chooses the next background command. Removing expired keys normally comes first, because only
+// that work has a deadline. But a group runs one background command at a time, so a steady stream
+// of expiring keys would starve all other work. Two exceptions prevent that:
+//
+//   - Eviction may delay expiry by up to kExpiryDelayMax.
+//   - Half of the calls try other work first. The microseconds of `now` serve as the coin flip.
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
+  constexpr Duration kExpiryDelayMax = Duration::millis(50);
+  const Stamp expiry = keys_.next_expiry();
+  ExpiryDecision step;
+  const int64_t turn = now.micros() % 8;
+  if (turn == 7 && rows_.has_garbage()) {
+    kv::encode(kv::Command(SweepDeleted{cleanup_items_}), step.command);
+  } else if (turn == 6 && keyspace_commands_.has_work()) {
+    kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
+  } else if (turn >= 4 || expiry > now ||
+             (expiry > now - kExpiryDelayMax && redis_->is_eviction_due())) {
+    step = redis_->due_step(now, heartbeats, cleanup_items_);
+  }
+  if (step.command.empty() && expiry <= now) {
+    step = {};
+    kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), step.command);
+    return step;
+  }
+  if (step.command.empty() && keyspace_commands_.has_work()) {
+    kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
+  }
+  step.pause = std::min(now + step.pause, std::max(expiry, now)) - now;
+  return step;
+}
+
+std::string State::due_command(Stamp now) const {
+  class NoHeartbeats final : public HeartbeatView {
+    [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override {
+      return kListenerSilenceMax;
+    }
+  };
+  std::string bytes = due_step(now, NoHeartbeats()).command;
+  if (bytes.empty()) {
+    kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), bytes);
+  }
+  return bytes;
+}
+
+// ---- prefetching --------------------------------------------------------------------------------
+
+void State::prefetch_self(int step) const {
+  if (step == 0) {
+    prefetch_object(*this);
+  } else if (step == 1) {
+    table_.prefetch_roots();
+    history().prefetch_block();
+    keyspaces_.prefetch();
+  } else {
+    table_.prefetch_ends();
+    history().prefetch_end();
+  }
+}
+
+uint64_t State::prefetch(std::string_view bytes) const {
+  KeyspaceId keyspace;
+  std::string_view key;
+  if (!decode_key(bytes, keyspace, key)) {
+    return 0;
+  }
+  return table_.prefetch(TableKey(keyspace, RecordKind::kKey, key).view());
+}
+
+// ---- snapshots and invariants -------------------------------------------------------------------
+
+std::unique_ptr<SnapshotSource> State::freeze() {
+  std::string header;
+  Writer writer(header);
+  writer.u8(kImageVersion);
+  writer.u64(revision().value());
+  return table_.freeze(std::move(header));
+}
+
+void State::restore_begin() {
+  ASSERT(undo_.is_idle(), "cannot restore during a command or a speculative execution");
+  table_.restore_begin(kImageHeaderBytes);
+  sequencer_.reset({});
+  keys_.clear();
+  keyspace_commands_.recompute_pending_work();
+}
+
+bool State::on_header(std::string_view header) {
+  Reader reader(header);
+  const uint8_t version = reader.u8();
+  sequencer_.reset(Revision(reader.u64()));
+  return version == kImageVersion;
+}
+
+Status State::restore_end() {
+  RETURN_IF_ERROR(table_.restore_end());
+  keyspace_commands_.recompute_pending_work();
+  return Status::success();
+}
+
+void State::check_invariants() const {
+  ASSERT(undo_.is_idle());
+  keys_.check_invariants();
+  keyspace_commands_.check_invariants();
+}
+
+size_t State::memory_bytes() const {
+  return table_.memory_bytes() + history().memory_bytes() + messages().memory_bytes() +
+         rows_.memory_bytes() + keys_.memory_bytes() + key_commands_.memory_bytes() +
+         redis_->memory_bytes();
+}
+
+// Returns the memory usage. The change history and the Pub/Sub history each count as at most
+// kKvHistoryBytesMax. Each evicted key is recorded as a change, so a large eviction can briefly
+// push a history above that size, and counting the excess would trigger further evictions.
+State::MemoryStats State::memory() const {
+  const uint64_t records = record_memory_bytes();
+  const uint64_t evictable = keyspaces_.evictable_bytes();
+  return {
+      .used_bytes = records + rows_.memory_bytes() +
+                    std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
+                    std::min(messages().memory_bytes(), limits::kKvHistoryBytesMax),
+      .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, keyspaces_.key_bytes()),
+      .evicted_keys = redis_->evicted_keys(),
+      .expired_keys = keys_.expired_keys()};
+}
+
+SetEvictionTarget State::shrink_by(uint64_t bytes) const {
+  const uint64_t nominal = nominal_bytes(table_);
+  return {nominal - std::min(nominal, scaled(bytes, nominal, record_memory_bytes()))};
+}
+
+}  // namespace quorate::kv

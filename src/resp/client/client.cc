@@ -1,0 +1,820 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/client/client.h"
+
+#include <algorithm>
+#include <array>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+#include "redis/messages.h"
+
+namespace quorate::resp {
+namespace {
+
+// A node may throttle a write that is larger than this, in favour of other clients (pacer.h).
+constexpr size_t kPacedBytes = 1'000'000;
+// A reply up to this size is sent without checking the node's memory limit for unsent replies.
+constexpr size_t kSmallReplyBytes = 16 * 1024;
+// Limits on the number and length of the error codes in INFO errorstats. They are needed because a
+// script can return arbitrary codes.
+constexpr size_t kErrorCodesMax = 128;
+constexpr size_t kErrorCodeBytesMax = 32;
+
+constexpr char kScriptDenial[] = "ERR The user executing the script can't";
+constexpr char kNoRoom[] =
+    "BUSY the reply buffers of this node are full because clients do not read their replies; try "
+    "again";
+constexpr char kCannotBlock[] =
+    "ERR a command after ONCE, FENCE or READ cannot wait for data; use a non-blocking command";
+
+// Runs a handler that replies at once, and times it for SLOWLOG, because some handlers are slow,
+// such as COMMAND DOCS. Fast commands, logins and administrative commands are not timed.
+void run_timed(Client& client, const CommandSpec& spec, Arguments arguments, ReplyWriter& reply) {
+  if ((spec.flags & (kFast | kNoAuth | kAdmin)) != 0) {
+    return spec.action.run(client, arguments, reply);
+  }
+  Context& context = client.context();
+  const Instant started_at = context.clock.now();
+  spec.action.run(client, arguments, reply);
+  if (const Duration time = context.clock.now() - started_at; time >= context.slow_threshold) {
+    context.slow_log.add(client, time, arguments);
+  }
+}
+
+// Frees a large list of keys at the end of a command. An idle connection would otherwise keep up to
+// 24 MB, which no memory limit accounts for.
+struct KeyUsesTrimmer {
+  static constexpr size_t kKeptMax = 1'024;
+
+  ~KeyUsesTrimmer() {
+    if (uses.capacity() > kKeptMax) {
+      uses = redis::KeyUses();
+    }
+  }
+
+  redis::KeyUses& uses;
+};
+
+}  // namespace
+
+Client::Client(Context& context, Connection& connection)
+    : context_(context),
+      connection_(connection),
+      login_(context, connection),
+      transaction_(context.server.reserve_input()),
+      subscriber_(connection, login_),
+      pops_{.client = context.random(),
+            .process = mix64(context.process) ^ static_cast<uint64_t>(context.started_at.nanos())} {
+}
+
+// ---- from the arguments to the dispatch ---------------------------------------------------------
+
+Session::AcceptResult Client::accept_command(Arguments arguments) {
+  const KeyUsesTrimmer trimmer{uses_};
+  if (context_.authenticator != nullptr && must_wait_for_rights()) {
+    return AcceptResult::kLater;
+  }
+  std::string error;
+  CommandTable::Entry* const entry = current_ = find(arguments, error);
+  if (entry == nullptr) {
+    return refuse_unknown(arguments, error);
+  }
+  const CommandSpec& spec = *entry->spec;
+  // In the common case, none of the checks in admission_error() can fail, so skip the call.
+  if (context_.authenticator != nullptr || is_in_push_mode() || (spec.flags & kNoInline) != 0 ||
+      arguments.size() > kHandlerArgumentsMax) {
+    // A RESP2 subscriber may only send a few commands. An UNSUBSCRIBE in flight may be about to
+    // lift that restriction, so wait for it before checking this command.
+    if (subscriber_.state() == Subscriber::State::kUnsubscribing) {
+      return AcceptResult::kLater;
+    }
+    error = admission_error(*entry, arguments);
+    if (!error.empty()) {
+      ++entry->rejected;
+      return refuse(error);
+    }
+  }
+  if (context_.pause.is_active() && must_wait_for_pause(spec)) {
+    return AcceptResult::kLater;
+  }
+  login_.refresh_keyspace();
+  if (transaction_.is_open() && (spec.flags & kNotQueued) == 0) {
+    queue(*entry, arguments);
+    return AcceptResult::kYes;
+  }
+  // Do not count a prefix such as ONCE in the statistics. Only the command after it is counted.
+  if (spec.action.routing == ExecutionKind::kPrefix) {
+    return dispatch(*entry, arguments);
+  }
+  context_.table.ensure_metrics(*entry);
+  if (dispatch(*entry, arguments) == AcceptResult::kLater) {
+    return AcceptResult::kLater;
+  }
+  if (context_.authenticator != nullptr) {
+    audit_call(*entry);
+  }
+  if (!context_.monitors.empty()) {
+    context_.monitors.feed(*this, *entry, arguments);
+  }
+  context_.count_calls(*entry, connection_.last_active_at());
+  ++commands_;
+  return AcceptResult::kYes;
+}
+
+// Writes destructive and administrative commands to the audit log. The line is written before the
+// command runs, with the outcome "asked", because the real outcome may never become known.
+void Client::audit_call(const CommandTable::Entry& entry) const {
+  if (redis::is_destructive(entry.spec->flags)) {
+    audit(entry.name + " " + login_.database_name(), "asked");
+  } else if ((entry.spec->flags & kAdmin) != 0) {
+    audit(entry.name, "asked");
+  }
+}
+
+// Counts errors, and writes denied requests to the audit log. Every error reply passes through
+// here, so the handlers need not do that themselves.
+void Client::on_error(std::string_view command, std::string_view text) {
+  ++context_.errors;
+  const std::string_view code = text.substr(0, text.find_first_of(" \r"));
+  auto& counts = context_.errors_by_code;
+  if (const auto count = counts.find(code); count != counts.end()) {
+    ++count->second;
+  } else if (counts.size() < kErrorCodesMax && code.size() <= kErrorCodeBytesMax &&
+             std::ranges::all_of(code, [](char c) { return (c >= 'A' && c <= 'Z') || c == '_'; })) {
+    counts.emplace(code, 1);
+  }
+  if (text.starts_with("NOPERM ") || text.starts_with(kScriptDenial)) {
+    audit(command.empty() ? last_command() : command, "403");
+  }
+}
+
+Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arguments) {
+  const DispatchSpec& action = entry.spec->action;
+  ExecutionKind routing = action.routing;
+  // Without the option BLOCK, XREAD and XREADGROUP can share a batch with other commands.
+  if (routing == ExecutionKind::kBlocking && entry.command->group == "stream" &&
+      !redis::has_option(arguments, 1, "block")) {
+    routing = ExecutionKind::kPipeline;
+  }
+  // A kPrefix or kConcurrent handler decides itself whether to wait for the commands in flight.
+  if (routing == ExecutionKind::kPrefix || routing == ExecutionKind::kConcurrent) {
+    return action.pipelined(*this, arguments);
+  }
+  const bool is_pipelined =
+      routing == ExecutionKind::kLocalRead || routing == ExecutionKind::kPipeline;
+  if (!may_begin(is_pipelined ? Ordering::kPipelined : Ordering::kExclusive)) {
+    return AcceptResult::kLater;
+  }
+  Route route;
+  if (action.runs_in_state_machine() && !prepare(*entry.command, arguments, route)) {
+    return AcceptResult::kYes;
+  }
+  switch (routing) {
+    case ExecutionKind::kLocalRead:
+      if (read_locally(entry, arguments, route.group)) {
+        break;
+      }
+      [[fallthrough]];
+    case ExecutionKind::kPipeline: return send(entry, arguments, route);
+    case ExecutionKind::kImmediate:
+      connection_.reply_in_order(&entry.stats, [&](ReplyWriter& reply) {
+        run_timed(*this, *entry.spec, arguments, reply);
+      });
+      break;
+    case ExecutionKind::kExclusive:
+      action.start(*this, arguments, begin(Ordering::kExclusive));
+      break;
+    case ExecutionKind::kBlocking:
+      if (!context_.wait_queues.has_room(uses_.size())) {
+        refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
+      } else if (options_.are_default()) {
+        block(*entry.command, arguments, route);
+      } else {
+        send_unbatched(entry, arguments, route);
+      }
+      break;
+    case ExecutionKind::kEveryGroup:
+      run_in_groups(context_.kv.groups_of(keyspace(), {}), arguments,
+                    reply_to(begin(Ordering::kExclusive)));
+      break;
+    case ExecutionKind::kStopScript: stop_scripts(begin(Ordering::kExclusive)); break;
+    case ExecutionKind::kContainer:
+    case ExecutionKind::kPrefix:
+    case ExecutionKind::kConcurrent:
+      ASSERT(false, "this kind of command must be resolved before routing");
+  }
+  return AcceptResult::kYes;
+}
+
+Session::AcceptResult Client::accept_command_with(const CommandOptions& options,
+                                                  Arguments arguments) {
+  options_ = options;
+  const AcceptResult accept_result = accept_command(arguments);
+  options_ = {};
+  return accept_result;
+}
+
+// Clients usually repeat the same command with the same spelling, so the last lookup is cached.
+// Commands with subcommands are not cached, because their first word does not identify them.
+CommandTable::Entry* Client::find(Arguments arguments, std::string& error) {
+  if (cached_ != nullptr && arguments[0] == cached_name_ &&
+      redis::has_arity(cached_->spec->arity, arguments)) {
+    return cached_;
+  }
+  CommandTable::Entry* const entry = context_.table.find(arguments, error);
+  if (entry != nullptr && entry->parent == nullptr && entry->subcommands.empty()) {
+    cached_ = entry;
+    cached_name_ = arguments[0];
+  }
+  return entry;
+}
+
+// Returns true if the command must wait because the client's credentials are being rechecked. The
+// connection retries a waiting command only when a pending reply completes. If no reply is pending,
+// this function adds an empty dummy reply that completes after the check, to trigger the retry.
+bool Client::must_wait_for_rights() {
+  login_.recheck();
+  if (login_.is_checking() && connection_.in_flight() == 0) {
+    login_.when_rights_current([this, ticket = connection_.begin(nullptr)] {
+      connection_.finish(ticket, [](ReplyWriter&) {});
+    });
+  }
+  return login_.is_checking();
+}
+
+// Returns true if the command must wait for the end of a CLIENT PAUSE. The connection retries a
+// waiting command only when a pending reply completes. To trigger the retry, this function adds an
+// empty dummy reply that completes after the pause. Logins and administrative commands never wait,
+// so that an operator can end the pause.
+bool Client::must_wait_for_pause(const CommandSpec& spec) {
+  constexpr uint32_t kMayWrite = kWrite | kMayReplicate | kRunsLua | kCommitsMulti;
+  if ((spec.flags & (kNoAuth | kAdmin)) != 0 ||
+      ((spec.flags & kMayWrite) == 0 && !context_.pause.blocks_reads())) {
+    return false;
+  }
+  if (connection_.in_flight() == 0) {
+    context_.pause.retry_after_pause(connection_, connection_.begin(nullptr));
+    // As in Redis, a paused command never runs if its client disconnects meanwhile.
+    begin_wait([this] {
+      if (!connection_.is_closed()) {
+        context_.timer.defer([owner = connection_.shared_from_this()] { owner->close(); });
+      }
+    });
+  }
+  return true;
+}
+
+std::string Client::rights_error(const CommandTable::Entry& entry) const {
+  const uint32_t flags = entry.spec->flags;
+  if (context_.authenticator == nullptr || (flags & kNoAuth) != 0) {
+    return {};
+  }
+  if (login_.is_anonymous()) {
+    return "NOAUTH Authentication required.";
+  }
+  if ((flags & kAdmin) != 0 && !caller()->is_cluster_admin()) {
+    return "NOPERM only administrators of the cluster may use this command";
+  }
+  if ((flags & kDangerous) != 0 && !login_.has_rights(rights::kDangerous, "")) {
+    return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
+  }
+  if ((flags & kAdmin) == 0) {
+    return {};
+  }
+  return login_.stale_rights_error();
+}
+
+// Returns the error text if this client may not send the command, otherwise an empty string.
+std::string Client::admission_error(const CommandTable::Entry& entry, Arguments arguments) {
+  const CommandSpec& spec = *entry.spec;
+  if (std::string error = rights_error(entry); !error.empty()) {
+    return error;
+  }
+  if (is_in_push_mode() && (spec.flags & kInPushMode) == 0) {
+    return "ERR Can't execute '" + entry.name + "': only " +
+           (key_watch != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
+           " / PING / QUIT / RESET are allowed in this context";
+  }
+  // Commands with kNoInline can start programs on other machines, so they must arrive as a RESP
+  // array. An attacker who can make another service connect to this port can smuggle in a line of
+  // text much more easily than an array.
+  if ((spec.flags & kNoInline) != 0 && connection_.is_inline()) {
+    return "ERR '" + entry.name + "' must be sent as a RESP array, not as an inline command";
+  }
+  // Limit the number of arguments, so that a handler cannot block the event loop for long. Commands
+  // that run in the state machine are exempt, because the state machine limits their work. A prefix
+  // such as ONCE is exempt, because the command after it is checked separately.
+  const ExecutionKind routing = spec.action.routing;
+  const bool runs_on_loop =
+      routing == ExecutionKind::kBlocking ||
+      (!spec.action.runs_in_state_machine() && routing != ExecutionKind::kPrefix);
+  if (arguments.size() > kHandlerArgumentsMax && runs_on_loop &&
+      (spec.flags & kManyArguments) == 0) {
+    return "TOOLARGE '" + entry.name + "' accepts at most " + std::to_string(kHandlerArgumentsMax) +
+           " arguments";
+  }
+  return {};
+}
+
+Session::AcceptResult Client::refuse(std::string_view error) {
+  transaction_.abort();
+  connection_.reply_in_order(nullptr, [error](ReplyWriter& reply) { reply.error(error); });
+  return AcceptResult::kYes;
+}
+
+// As in Redis, an EXEC with the wrong number of arguments ends the transaction.
+Session::AcceptResult Client::refuse_unknown(Arguments arguments, const std::string& error) {
+  const CommandTable::Entry* const entry = context_.table.find_by_arguments(arguments);
+  if (entry == nullptr || (entry->spec->flags & kCommitsMulti) == 0) {
+    return refuse(error);
+  }
+  transaction_.extract();
+  return refuse("EXECABORT Transaction discarded because of: " + error.substr(error.find(' ') + 1));
+}
+
+void Client::queue(CommandTable::Entry& entry, Arguments arguments) {
+  // A transaction runs in the state machine of a single Raft group. In a partitioned keyspace, that
+  // group has only some of the keys, so it cannot run a command such as KEYS. transaction_.queue()
+  // either refuses such a command or queues it to run outside the state machine.
+  const bool has_partitions = context_.kv.only_group_of(keyspace()).none();
+  const bool runs_in_state_machine =
+      entry.command != nullptr &&
+      !(has_partitions && (entry.command->flags & (kAllKeys | kEveryGroup)) != 0);
+  std::string error;
+  if (runs_in_state_machine) {
+    error = command_error(*entry.command, arguments);
+  }
+  if (error.empty()) {
+    error = transaction_.queue(entry, arguments, runs_in_state_machine);
+  }
+  if (!error.empty()) {
+    refuse(error);
+    return;
+  }
+  connection_.reply_in_order(nullptr, [](ReplyWriter& reply) { reply.simple("QUEUED"); });
+}
+
+// ---- tickets for concurrent handlers ------------------------------------------------------------
+
+std::optional<ReplyTicket> Client::begin_read(size_t expected_bytes) {
+  if (!may_begin(Ordering::kReads)) {
+    return std::nullopt;
+  }
+  return begin(Ordering::kReads, expected_bytes);
+}
+
+std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys,
+                                               size_t bytes) {
+  // A large write runs alone, because later writes could overtake it while the node throttles it.
+  const Ordering ordering = bytes > kPacedBytes ? Ordering::kExclusive : Ordering::kWrites;
+  if (!may_begin(ordering)) {
+    return std::nullopt;
+  }
+  if (connection_.in_flight() == 0) {
+    forwarded_slots_.clear();
+  }
+  // A write that is forwarded to a leader on another node may have to be sent again. So a later
+  // write to the same hash slot must wait, or it could overtake the retry.
+  const auto is_forwarded = [this](std::string_view key) {
+    return forwarded_slots_.contains(slot_of(key));
+  };
+  if (!forwarded_slots_.empty() && std::ranges::any_of(keys, is_forwarded)) {
+    return std::nullopt;
+  }
+  for (const std::string_view key : keys) {
+    if (!context_.topology.leads(context_.kv.group_of(keyspace, key))) {
+      forwarded_slots_.insert(slot_of(key));
+    }
+  }
+  return begin(ordering);
+}
+
+std::optional<ReplyTicket> Client::begin_exclusive() {
+  if (!may_begin(Ordering::kExclusive)) {
+    return std::nullopt;
+  }
+  return begin(Ordering::kExclusive);
+}
+
+// ---- data commands: checks and routes -----------------------------------------------------------
+
+// Checks a data command and finds its route. Returns false if it has refused the command.
+bool Client::prepare(const redis::Command& command, Arguments arguments, Route& route) {
+  if (const std::string error = command_error(command, arguments); !error.empty()) {
+    refuse(error);
+    return false;
+  }
+  if (!add_route(command, arguments, route)) {
+    // For an MSET whose last key has no value, Redis reports the wrong arity instead of CROSSSLOT.
+    const bool lacks_value = command.keys.step == 2 && arguments.size() % 2 == 0;
+    refuse(lacks_value ? redis::wrong_arity(command.name) : kCrossSlot);
+    return false;
+  }
+  track_reads(command, uses_);
+  return true;
+}
+
+std::string Client::command_error(const redis::Command& command, Arguments arguments) {
+  if (login_.is_keyspace_dropped()) {
+    return error_text(Status(Reason::kKeyspaceDropped));
+  }
+  if (caller() != nullptr) {
+    if (const Status status = kv::Api::permit(caller(), keyspace(), command, arguments);
+        !status.ok()) {
+      return "NOPERM " + status.message();
+    }
+  }
+  if (const uint8_t active_level = context_.active_level(); active_level < state::kFormatLevel) {
+    if (std::string error = redis::level_error(command, arguments, active_level); !error.empty()) {
+      return error;
+    }
+  }
+  // Refuse commands that add data while memory is short. A SET may shrink a value and a script may
+  // delete keys, so those are checked later, when their effect is known.
+  if (redis::may_grow(command) && (command.flags & (kSpeculative | kPut)) == 0 &&
+      context_.is_short_of_memory()) {
+    return error_text(Status(Reason::kShortOfMemory));
+  }
+  return {};
+}
+
+bool Client::add_route(const redis::Command& command, Arguments arguments, Route& route) {
+  uses_.clear();
+  command.add_keys(arguments, uses_);
+  if (const GroupId only_group = context_.kv.only_group_of(keyspace()); !only_group.none()) {
+    route = {.group = only_group, .slot = 0, .has_keys = true};
+    return true;
+  }
+  // PUBLISH goes to the Raft group that owns its channel, so that the channel's messages stay in
+  // order. Queries such as PUBSUB NUMSUB can run in any group, because every group knows all
+  // subscribers. Their channels may therefore belong to different groups.
+  const bool can_run_anywhere = command.group == redis::kMessageGroup && !command.may_change();
+  for (const redis::KeyUse& use : uses_) {
+    if (!can_run_anywhere && !add_route(use.key, route)) {
+      return false;
+    }
+    if (route.group.none()) {
+      route.slot = slot_of(use.key);
+      route.group = context_.kv.group_of_slot(keyspace(), route.slot);
+    }
+  }
+  if (route.group.none()) {
+    route.group = context_.kv.group_of_slot(keyspace(), 0);
+  }
+  return true;
+}
+
+bool Client::add_route(std::string_view key, Route& route) const {
+  const uint16_t slot = slot_of(key);
+  const GroupId group = context_.kv.group_of_slot(keyspace(), slot);
+  if (!route.has_keys) {
+    route = {group, slot, true};
+  }
+  return group == route.group;
+}
+
+Pipeline& Client::pipeline_of(GroupId group) {
+  for (const std::unique_ptr<Pipeline>& pipeline : pipelines_) {
+    if (pipeline->group() == group) {
+      return *pipeline;
+    }
+  }
+  return *pipelines_.emplace_back(std::make_unique<Pipeline>(context_, connection_, login_, group));
+}
+
+// ---- data commands: one function for each ExecutionKind -----------------------------------------
+
+// Serves a read directly from this node's replica. Returns false if the caller must send the
+// command to the Raft group, which happens in these cases:
+// - This node has no replica that can serve the requested consistency level.
+// - An earlier command to the group is still in flight.
+// - The command turns out to write, to take long, or to have a large reply.
+// - Such reads have already made this turn of the event loop long. The group queues reads fairly.
+bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group) {
+  constexpr Duration kReadTimePerTurn = Duration::millis(10);
+  if (options_.need_log() || context_.last_read_at - context_.first_read_at >= kReadTimePerTurn ||
+      (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
+    return false;
+  }
+  const state::LocalReadView view =
+      context_.kv.proposer().read_here(group, state::ServiceId::kKv, options_.mode);
+  const kv::State* const state = state::machine_cast<kv::State>(view.machine);
+  if (state == nullptr) {
+    return false;
+  }
+  prefetch_pipelined_keys(*state);
+  kv::RedisBatch batch{
+      .keyspace = keyspace(), .db = login_.db(), .seed = context_.random_state += 1 << 20};
+  batch.level = context_.active_level();
+  batch.accepts_large_reply = context_.large_replies != nullptr;
+  if ((entry.command->flags & kReadsOtherKeys) != 0) {
+    batch.access = context_.kv.access_of(caller(), keyspace(), 0, false);
+  }
+  // Replies must keep the order of their commands, so buffer this one if others are pending.
+  const bool is_first_in_order = connection_.in_flight() == 0;
+  std::string buffer;
+  std::string& out = is_first_in_order ? connection_.reply().out() : buffer;
+  const size_t begin = out.size();
+  ReplyWriter reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
+  const redis::Outcome outcome = state->read(batch, arguments, view.now, reply, context_.lookups);
+  if (std::exchange(context_.last_read_at, context_.clock.now()) == Instant()) {
+    context_.first_read_at = context_.last_read_at;
+    context_.timer.defer(context_.lifetime.guard(
+        [&context = context_] { context.first_read_at = context.last_read_at = {}; }));
+  }
+  if (outcome != redis::Outcome::kDone) {
+    return false;
+  }
+  if (const size_t bytes = out.size() - begin;
+      bytes > kSmallReplyBytes && !connection_.has_room_for(is_first_in_order ? 0 : bytes)) {
+    out.resize(begin);
+    reply.error(kNoRoom);
+  }
+  ++context_.local_reads;
+  if (!is_first_in_order) {
+    connection_.finish(connection_.begin(&entry.stats),
+                       [&](ReplyWriter& writer) { writer.out().append(buffer); });
+    return true;
+  }
+  connection_.report_if_error(&entry.stats, out, begin);
+  if (entry.stats.seconds != nullptr) {
+    // Pipelined commands arrive together. Measure each read from the end of the previous one, so
+    // that its latency does not include the earlier reads.
+    const Instant started_at = std::max(connection_.last_active_at(), read_ended_at_);
+    read_ended_at_ = context_.last_read_at;
+    entry.stats.seconds->record(read_ended_at_ - started_at);
+    if (read_ended_at_ - started_at >= context_.slow_threshold) {
+      context_.slow_log.add(*this, read_ended_at_ - started_at, arguments);
+    }
+  }
+  return true;
+}
+
+// Local reads run one by one as they are parsed, so each would wait for its own cache misses. The
+// first argument of a read is nearly always its key, and a wrong guess does no harm.
+void Client::prefetch_pipelined_keys(const kv::State& state) {
+  if (commands_ < prefetched_until_ || connection_.pipelined_input().empty()) {
+    return;
+  }
+  std::array<std::string_view, kv::kPrefetchedKeysMax> keys;
+  const size_t count = peek_first_arguments(connection_.pipelined_input(), keys);
+  state.prefetch_keys(database(), std::span(keys).first(count));
+  prefetched_until_ = commands_ + count;
+}
+
+Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments arguments,
+                                   Route route) {
+  // The options of ONCE, FENCE and READ apply to a whole request to the group. So a command with
+  // such a prefix cannot be batched with others, and is sent alone.
+  if (!options_.are_default()) {
+    if (!may_begin(Ordering::kExclusive)) {
+      return AcceptResult::kLater;
+    }
+    send_unbatched(entry, arguments, route);
+    return AcceptResult::kYes;
+  }
+  Pipeline& pipeline = pipeline_of(route.group);
+  if (!pipeline.has_room(*entry.command, arguments, route.slot)) {
+    return AcceptResult::kLater;
+  }
+  pipeline.add(*entry.command, arguments, route.slot, begin(Ordering::kPipelined));
+  return AcceptResult::kYes;
+}
+
+bool Client::flush_batches() {
+  bool has_sent = false;
+  for (size_t at = 0; at < pipelines_.size(); ++at) {
+    has_sent = pipelines_[at]->flush() || has_sent;
+  }
+  return has_sent;
+}
+
+void Client::send_unbatched(const CommandTable::Entry& entry, Arguments arguments, Route route) {
+  // Send the canonical command name, because a client may write "set" first and "SET" in a retry.
+  // The group recognizes the retry of a ONCE command only if both requests have identical bytes.
+  std::vector<std::string_view> words(arguments.begin(), arguments.end());
+  words.front() = entry.parent == nullptr ? entry.spec->name : entry.parent->name;
+  CommandBatch batch{.slot = route.slot};
+  batch.add(*entry.command, words);
+  // A blocking command waits by retrying, but after a prefix such as ONCE it gets only one attempt.
+  // If that attempt finds no data, the client gets an error. The usual timeout reply would be
+  // misleading, since the command has not waited.
+  if (entry.spec->action.routing == ExecutionKind::kBlocking) {
+    batch.batch.kind = kv::RedisBatch::Kind::kBlocking;
+  }
+  start(route.group, std::move(batch),
+        [done = reply_to(begin(Ordering::kExclusive))](const Status& status,
+                                                       const kv::RedisBatchResult& result) mutable {
+          if (result.end == kv::RedisBatchResult::Outcome::kBlocked) {
+            done(status, "-" + std::string(kCannotBlock) + "\r\n");
+          } else {
+            done(status, result.replies);
+          }
+        });
+}
+
+void Client::block(const redis::Command& command, Arguments arguments, Route route) {
+  ASSERT(blocked_ == nullptr || connection_.is_closed());
+  const BlockedPop::Dependencies deps{context_,
+                                      context_.wait_queues,
+                                      context_.unacked_pops,
+                                      connection_,
+                                      login_,
+                                      pipeline_of(route.group),
+                                      pops_};
+  const auto on_blocked = [this] { context_.tracking.resume(connection_.id()); };
+  const auto done = [this, ticket = begin(Ordering::kExclusive)](const Status& status,
+                                                                 std::string_view bytes) {
+    blocked_.reset();
+    finish(ticket, status, NoResponsePolicy::kClose,
+           [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
+  };
+  const auto pop = std::make_shared<BlockedPop>(deps, command, on_blocked, done);
+  blocked_ = pop;
+  pop->start(arguments, uses_, route.slot);
+  if (is_disconnected_) {
+    pop->abandon();
+  }
+}
+
+void Client::run_in_groups(const std::vector<GroupId>& groups, Arguments words, Answered done) {
+  std::string error;
+  const redis::Command* const command = redis::find_command(words, error);
+  ASSERT(command != nullptr);
+  struct FanOut {
+    size_t groups_left;
+    Answered done;
+    Status failure = {};
+    std::string reply = {};
+  };
+  const auto fan_out = std::make_shared<FanOut>(FanOut{groups.size(), std::move(done)});
+  for (const GroupId group : groups) {
+    CommandBatch batch;
+    batch.add(*command, words);
+    start(group, std::move(batch),
+          [fan_out](const Status& status, const kv::RedisBatchResult& result) {
+            // The client gets one error for all groups. Once a group's outcome is unknown, keep
+            // that error: a definite failure would suggest that the command had no effect.
+            if (!status.ok() && !is_outcome_unknown(fan_out->failure) &&
+                fan_out->failure.code() != Code::kUnknownOutcome) {
+              fan_out->failure = status;
+            }
+            if (!fan_out->reply.starts_with('-')) {
+              fan_out->reply = result.replies;
+            }
+            ASSERT(fan_out->groups_left > 0);
+            if (--fan_out->groups_left == 0) {
+              fan_out->done(fan_out->failure, fan_out->reply);
+            }
+          });
+  }
+}
+
+// Implements SCRIPT KILL and FUNCTION KILL. They stop whichever script runs in a group, and several
+// keyspaces may share that group. So they need the right to write the keys of every keyspace.
+void Client::stop_scripts(ReplyTicket ticket) {
+  // No keyspace has this id, so only a grant for all keyspaces covers it.
+  constexpr Caller::AccessScope kAnyKeyspace{static_cast<uint8_t>(state::ServiceId::kKv),
+                                             UINT64_MAX};
+  if (caller() != nullptr && !caller()->is_allowed(rights::kWrite, kAnyKeyspace, "")) {
+    return connection_.finish(ticket, [](ReplyWriter& reply) {
+      reply.error("NOPERM stopping a script requires the right to write all keys of all keyspaces");
+    });
+  }
+  const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
+  const auto groups_left = std::make_shared<size_t>(groups.size());
+  // Reply OK as soon as any group has stopped a script, and NOTBUSY only if all groups have said
+  // that they run none. finish() does nothing if the reply is already OK.
+  const auto on_answer = [groups_left, failure = std::make_shared<Status>(), ticket,
+                          connection = connection_.shared_from_this()](const Status& status,
+                                                                       std::string_view answer,
+                                                                       const state::AnswerOrigin&) {
+    if (!status.ok()) {
+      *failure = status;
+    } else if (state::code_of(answer) == Code::kOk) {
+      connection->finish(ticket, [](ReplyWriter& reply) { reply.ok(); });
+    }
+    if (--*groups_left == 0) {
+      connection->finish(ticket, [&failure](ReplyWriter& reply) {
+        if (failure->ok()) {
+          reply.error("NOTBUSY No scripts in execution right now.");
+        } else {
+          write_failure(*failure, reply);
+        }
+      });
+    }
+  };
+  for (const GroupId group : groups) {
+    context_.kv.proposer().query({.group = group,
+                                  .service = state::ServiceId::kKv,
+                                  .mode = {},
+                                  .body = state::kStopSpeculationQuery},
+                                 on_answer);
+  }
+}
+
+void Client::start(GroupId group, CommandBatch batch, CommandBatch::Done done) {
+  // Copy the fence's lock name, because it points into the command's arguments. Those no longer
+  // exist when the Pipeline retries the request.
+  auto lock_name = std::make_unique<const std::string>(options_.fence.lock);
+  batch.options = {.key = options_.idempotency_key, .fence = options_.fence};
+  batch.options.fence.lock = *lock_name;
+  batch.mode = options_.mode;
+  // The conditions of KV.TXN must never be checked against the stale data of a minority.
+  batch.mode.allows_minority = batch.mode.allows_minority && batch.batch.compares.empty();
+  batch.done = [done = std::move(done), lock_name = std::move(lock_name)](
+                   const Status& status, const kv::RedisBatchResult& result) mutable {
+    done(status, result);
+  };
+  pipeline_of(group).start(std::move(batch));
+}
+
+// Returns the callback that ends the current command with an encoded reply.
+Client::Answered Client::reply_to(ReplyTicket ticket) {
+  const NoResponsePolicy policy =
+      options_.need_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
+  return [this, ticket, policy](const Status& status, std::string_view bytes) {
+    finish(ticket, status, policy,
+           [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
+  };
+}
+
+void Client::finish(ReplyTicket ticket, const Status& status, NoResponsePolicy policy,
+                    UniqueFunction<void(ReplyWriter&)> write) {
+  if (status.ok()) {
+    return connection_.finish(ticket, write);
+  }
+  if (policy == NoResponsePolicy::kClose && is_outcome_unknown(status)) {
+    return connection_.close();
+  }
+  connection_.finish(ticket, [&](ReplyWriter& reply) { write_refusal(status, reply); });
+}
+
+// ---- reset and disconnection --------------------------------------------------------------------
+
+std::string_view Client::last_command() const {
+  if (current_ == nullptr) {
+    return std::string_view("NULL");
+  }
+  return current_->name;
+}
+
+void Client::end_key_watch() {
+  if (key_watch != 0) {
+    context_.key_watches.loop().stop(std::exchange(key_watch, 0));
+  }
+}
+
+void Client::stop_pushes() {
+  context_.subscribers.remove(subscriber_);
+  context_.tracking.stop(connection_.id());
+  context_.monitors.remove(*this);
+}
+
+// As in Redis, RESET keeps the library name and version from CLIENT SETINFO.
+void Client::reset() {
+  transaction_.extract();
+  end_key_watch();
+  stop_pushes();
+  login_.reset();
+  attributes.name.clear();
+  attributes.read_only = attributes.no_evict = attributes.no_touch = false;
+  connection_.set_protocol(2);
+  connection_.mute(false);
+}
+
+// The services check a caller's rights only when its wait begins, and a wait can last for days.
+void Client::on_sweep() {
+  if (cancel_wait_) {
+    login_.recheck();
+  }
+  if (cancel_wait_ && login_.revocations() != revocations_before_wait_) {
+    std::exchange(cancel_wait_, nullptr)();
+  }
+}
+
+void Client::on_disconnect() {
+  is_disconnected_ = true;
+  if (blocked_ != nullptr) {
+    blocked_->abandon();
+  }
+  if (connection_.is_closed()) {
+    context_.unacked_pops.on_closed(pops_);
+    stop_pushes();
+    // Still run the batched commands: a client may disconnect without waiting for its replies.
+    (void)flush_batches();
+  }
+  if (cancel_wait_) {
+    std::exchange(cancel_wait_, nullptr)();
+  }
+}
+
+bool Client::is_waiting_for(GroupId group, std::string_view commands) const {
+  return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
+    return pipeline->group() == group && pipeline->is_waiting_for(commands);
+  });
+}
+
+}  // namespace quorate::resp

@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: Apache-2.0
+// Client: handles the commands of one Redis connection. It looks each command up in the command
+// table, checks rights and limits, and passes it to a handler or on to a Raft group (README.md).
+//
+// Many commands may be in flight, but they behave as if they ran one after the other. To that end,
+// only commands of the same kind (enum Ordering) overlap. A command of another kind waits until
+// nothing is in flight. Writes to different groups may become visible in any order, as in Redis
+// Cluster.
+#pragma once
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "base/assert.h"
+#include "base/hash.h"
+#include "resp/client/blocked_pop.h"
+#include "resp/client/context.h"
+#include "resp/client/login_state.h"
+#include "resp/client/pipeline.h"
+#include "resp/client/transaction.h"
+#include "resp/protocol/connection.h"
+#include "resp/protocol/session.h"
+
+namespace quorate::resp {
+
+// The options of the current command. A client sets them with the command prefixes ONCE
+// (idempotency key), FENCE (fencing token) and READ (read consistency).
+struct CommandOptions {
+  state::IdempotencyKey idempotency_key = {};
+  verb::Fence fence = {};  // the lock's name points into the command's arguments
+  state::ReadMode mode = state::kUnspecifiedRead;
+
+  [[nodiscard]] bool need_log() const { return !idempotency_key.none() || !fence.none(); }
+  [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
+};
+
+// Says what the client sees if the cluster did not respond to a command. For a standard Redis
+// command, the node closes the connection: Redis clients can handle a disconnect, but do not know
+// Quorate's error codes. For Quorate's own commands, the node replies with an error.
+enum class NoResponsePolicy : uint8_t { kClose, kReplyWithError };
+
+class Client final : public Session {
+ public:
+  using Answered = UniqueFunction<void(const Status&, std::string_view reply)>;
+  // The values that a client sets for itself. Only CLIENT LIST and CLIENT GETNAME read them.
+  struct Attributes {
+    std::string name;
+    std::string library_name;
+    std::string library_version;
+    bool read_only = false;
+    bool no_evict = false;
+    bool no_touch = false;
+  };
+  // The assumed size of a reply if nothing is known about it.
+  static constexpr size_t kUnknownBytes = 64 * 1024;
+
+  Client(Context& context, Connection& connection);
+
+  // ---- Session ----------------------------------------------------------------------------------
+  [[nodiscard]] AcceptResult accept_command(Arguments arguments) override;
+  [[nodiscard]] bool flush_batches() override;
+  void on_oversized_command() override { transaction_.abort(); }
+  void on_disconnect() override;
+  void on_sweep() override;
+  void on_error(std::string_view command, std::string_view text) override;
+  [[nodiscard]] bool is_waiting() const override { return cancel_wait_ || is_blocked(); }
+
+  // ---- parts and state --------------------------------------------------------------------------
+  [[nodiscard]] Context& context() { return context_; }
+  [[nodiscard]] Connection& connection() { return connection_; }
+  [[nodiscard]] LoginState& login() { return login_; }
+  [[nodiscard]] Transaction& transaction() { return transaction_; }
+  [[nodiscard]] Subscriber& subscriber() { return subscriber_; }
+  [[nodiscard]] const Caller* caller() const { return login_.caller(); }
+  [[nodiscard]] kv::KeyspaceId keyspace() const { return login_.keyspace(); }
+  [[nodiscard]] kv::KeyspaceId database() const { return login_.database(); }
+  [[nodiscard]] uint64_t commands() const { return commands_; }
+  [[nodiscard]] std::string_view last_command() const;
+  // True if this client is waiting for the group to run exactly these encoded commands. It is used
+  // to find out which client has sent a running command.
+  [[nodiscard]] bool is_waiting_for(GroupId group, std::string_view commands) const;
+  // Implements RESET: returns the connection to the state of a new one.
+  void reset();
+  // Ends the client's Pub/Sub subscriptions, its CLIENT TRACKING and its MONITOR.
+  void stop_pushes();
+  void end_key_watch();
+
+  Attributes attributes;
+  uint64_t key_watch = 0;  // the id of the connection's KV.WATCH, or 0 if it has none
+
+  // ---- the current command ----------------------------------------------------------------------
+  // Like CommandTable::find(), with a cache of the last command.
+  [[nodiscard]] CommandTable::Entry* find(Arguments arguments, std::string& error);
+  // Runs the command that follows a prefix such as ONCE or FENCE, with the options that the prefix
+  // has set.
+  [[nodiscard]] AcceptResult accept_command_with(const CommandOptions& options,
+                                                 Arguments arguments);
+  // These three return the options that a prefix (ONCE, FENCE or READ) has set for the current
+  // command. The results are only valid until the command's handler returns.
+  [[nodiscard]] const CommandOptions& options() const { return options_; }
+  [[nodiscard]] kv::WriteOptions write_options() const {
+    return {.key = options_.idempotency_key, .fence = options_.fence, .caller = caller()};
+  }
+  [[nodiscard]] kv::ReadOptions read_options() const {
+    return {.mode = options_.mode, .caller = caller()};
+  }
+  // Replies with an error instead of starting the command. This aborts an open transaction.
+  AcceptResult refuse(std::string_view error);
+  void audit(std::string_view action, std::string_view outcome) const {
+    login_.audit(action, outcome);
+  }
+
+  // ---- tickets for kConcurrent handlers ---------------------------------------------------------
+  // Each of these reserves the slot for the command's reply (a ticket). It returns nullopt if the
+  // command must wait for earlier ones; the handler must then return AcceptResult::kLater.
+  [[nodiscard]] std::optional<ReplyTicket> begin_read(size_t expected_bytes = kUnknownBytes);
+  // Like begin_read(), for a write. `bytes` is the size of the command's values. A very large write
+  // does not overlap with other commands.
+  [[nodiscard]] std::optional<ReplyTicket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
+                                                       size_t bytes = 0);
+  [[nodiscard]] std::optional<ReplyTicket> begin_exclusive();
+
+  // ---- commands that wait, possibly for long ----------------------------------------------------
+  // Marks the current command as waiting, such as for a lock. `cancel_wait` is called if the client
+  // disconnects or loses a grant, and must finish the command's ticket.
+  void begin_wait(UniqueFunction<void()> cancel_wait) {
+    cancel_wait_ = std::move(cancel_wait);
+    revocations_before_wait_ = login_.revocations();
+  }
+  void end_wait() { cancel_wait_ = nullptr; }
+  [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
+  // Ends the wait of a blocking command such as BLPOP. The client gets `error`, or the reply for a
+  // timeout if `error` is empty. REQUIRES: is_blocked().
+  void unblock(std::string_view error) {
+    ASSERT(is_blocked());
+    blocked_->unblock(error);
+  }
+
+  // ---- for handlers that send data commands -----------------------------------------------------
+  // Returns the error text if the user may not use this command with any keys, otherwise an empty
+  // string.
+  [[nodiscard]] std::string rights_error(const CommandTable::Entry& entry) const;
+  // Returns the error text if the client may not run the command now, otherwise an empty string.
+  [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
+  // These set `route` to the Raft group that owns the command's keys, or the given key. Several
+  // calls may share one `route`. A call returns false if the keys added so far are not all in one
+  // group.
+  [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
+  [[nodiscard]] bool add_route(std::string_view key, Route& route) const;
+  // The keys of the command that was last passed to add_route().
+  [[nodiscard]] const redis::KeyUses& key_uses() const { return uses_; }
+  // Registers the keys for CLIENT TRACKING if the command may read them. The caller must reserve
+  // the slot for the command's reply in the same iteration of the event loop, so that an
+  // invalidation cannot overtake that reply.
+  void track_reads(const redis::Command& command, const redis::KeyUses& uses) {
+    if (!context_.tracking.empty() && (command.flags & (kReadOnly | kSpeculative)) != 0) {
+      context_.tracking.before_read(connection_.id(), commands_, uses);
+    }
+  }
+  // Sends the batch to the group, with the ONCE, FENCE and READ options of the current command.
+  // REQUIRES: no other command of this client is in flight.
+  void start(GroupId group, CommandBatch batch, CommandBatch::Done done);
+  // Runs one data command in each of the groups, without checking rights. The reply is the first
+  // error, or else the last reply. REQUIRES: no other command of this client is in flight.
+  void run_in_groups(const std::vector<GroupId>& groups, Arguments words, Answered done);
+  // Completes a command. If the status is ok, `write` writes the reply. Otherwise the client gets
+  // an error. Exception: if the cluster did not respond and `policy` is kClose, the connection is
+  // closed.
+  void finish(ReplyTicket ticket, const Status& status, NoResponsePolicy policy,
+              UniqueFunction<void(ReplyWriter&)> write);
+
+ private:
+  enum class Ordering : uint8_t {
+    kPipelined,  // data commands; the Pipeline of each group keeps their order
+    kReads,      // kConcurrent reads
+    kWrites,     // kConcurrent writes
+    kExclusive,  // runs alone: no other command is in flight
+  };
+
+  void audit_call(const CommandTable::Entry& entry) const;
+  [[nodiscard]] bool must_wait_for_rights();
+  [[nodiscard]] bool must_wait_for_pause(const CommandSpec& spec);
+  [[nodiscard]] AcceptResult refuse_unknown(Arguments arguments, const std::string& error);
+  [[nodiscard]] std::string admission_error(const CommandTable::Entry& entry, Arguments arguments);
+  [[nodiscard]] bool is_in_push_mode() const {
+    return (key_watch != 0 || !subscriber_.topics().empty()) && connection_.protocol() == 2;
+  }
+  void queue(CommandTable::Entry& entry, Arguments arguments);
+  [[nodiscard]] AcceptResult dispatch(CommandTable::Entry& entry, Arguments arguments);
+
+  [[nodiscard]] bool may_begin(Ordering ordering) const {
+    return connection_.in_flight() == 0 ||
+           (ordering == ordering_ && ordering != Ordering::kExclusive);
+  }
+  [[nodiscard]] ReplyTicket begin(Ordering ordering, size_t expected_bytes = 0) {
+    ASSERT(may_begin(ordering), "only commands of the same kind may overlap");
+    ordering_ = ordering;
+    return connection_.begin(&current_->stats, expected_bytes);
+  }
+
+  [[nodiscard]] bool prepare(const redis::Command& command, Arguments arguments, Route& route);
+  [[nodiscard]] bool read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group);
+  void prefetch_pipelined_keys(const kv::State& state);
+  [[nodiscard]] AcceptResult send(const CommandTable::Entry& entry, Arguments arguments,
+                                  Route route);
+  void send_unbatched(const CommandTable::Entry& entry, Arguments arguments, Route route);
+  void block(const redis::Command& command, Arguments arguments, Route route);
+  void stop_scripts(ReplyTicket ticket);
+  [[nodiscard]] Answered reply_to(ReplyTicket ticket);
+  [[nodiscard]] Pipeline& pipeline_of(GroupId group);
+
+  Context& context_;
+  Connection& connection_;
+  LoginState login_;
+  Transaction transaction_;
+  Subscriber subscriber_;
+  std::vector<std::unique_ptr<Pipeline>> pipelines_;
+  std::shared_ptr<BlockedPop> blocked_;  // null unless a blocking command is in flight
+  ConnectionPopState pops_;
+  UniqueFunction<void()> cancel_wait_;  // ends the waiting command if the client disconnects
+  uint64_t revocations_before_wait_ = 0;
+  bool is_disconnected_ = false;  // the client has disconnected, so no command may wait
+
+  Ordering ordering_ = Ordering::kExclusive;  // the kind of the commands in flight
+  // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later
+  // writes to these slots wait, so that they cannot overtake a retry of that write.
+  std::set<uint16_t> forwarded_slots_;
+
+  CommandTable::Entry* current_ = nullptr;  // the last command; null if it was unknown
+  CommandOptions options_;
+  redis::KeyUses uses_;  // a member, so that its capacity is reused
+  uint64_t commands_ = 0;
+  uint64_t prefetched_until_ = 0;  // the value of commands_ at the first key that is not prefetched
+  Instant read_ended_at_;          // when the last read from the local replica ended
+  CommandTable::Entry* cached_ =
+      nullptr;  // the result of the last find(), for the name in cached_name_
+  std::string cached_name_;
+};
+
+[[nodiscard]] inline Client& client_of(Connection& connection) {
+  return static_cast<Client&>(*connection.session());
+}
+
+}  // namespace quorate::resp

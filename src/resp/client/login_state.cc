@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/client/login_state.h"
+
+#include <utility>
+
+#include "base/assert.h"
+
+namespace quorate::resp {
+namespace {
+
+using listener::Authenticator;
+
+constexpr Duration kResolveInterval = Duration::seconds(1);
+
+// Returns the identity of a client that has not logged in: a Caller without grants. A null pointer
+// cannot be used for this, because null stands for a caller with all rights.
+const CallerRef& anonymous_caller() {
+  static const CallerRef kCaller = std::make_shared<const Caller>("", std::vector<Caller::Grant>());
+  return kCaller;
+}
+
+}  // namespace
+
+LoginState::LoginState(Backend& backend, Connection& connection)
+    : backend_(backend), connection_(connection) {
+  set_caller(nullptr);
+}
+
+void LoginState::reset() {
+  set_caller(nullptr);
+  ++login_generation_;
+  credentials_ = {};
+  has_home_keyspace_ = false;
+  keyspace_name_.clear();
+  keyspace_ = {};
+  db_ = 0;
+  is_keyspace_dropped_ = false;
+}
+
+// ---- the user -----------------------------------------------------------------------------------
+
+void LoginState::log_in(const listener::Credentials& credentials, Done done) {
+  ASSERT(backend_.authenticator != nullptr);
+  backend_.authenticator->authenticate(
+      credentials, connection_.peer(),
+      [this, owner = connection_.shared_from_this(), credentials,
+       done = std::move(done)](Result<CallerRef> admitted) mutable {
+        if (admitted.ok()) {
+          return use_home_keyspace(credentials, *admitted, std::move(done));
+        }
+        // The user name is not logged: it may be a misplaced password.
+        backend_.authenticator->audit("", connection_.peer(), "resp auth", "refused");
+        done(admitted);
+      });
+}
+
+// Completes a login, and switches to the user's home keyspace (Authenticator::login_keyspace). If
+// the new user has no home keyspace but the previous user had one, the connection returns to the
+// default keyspace. If neither has one, the keyspace stays the same, because the client may have
+// chosen it with KV.USE.
+void LoginState::use_home_keyspace(const listener::Credentials& credentials,
+                                   const CallerRef& caller, Done done) {
+  const std::string home_keyspace = backend_.authenticator->login_keyspace(credentials, *caller);
+  auto on_entered = [this, credentials, caller, has_home_keyspace = !home_keyspace.empty(),
+                     done = std::move(done)](const Status& status) mutable {
+    if (status.ok()) {
+      set_caller(caller);
+      ++login_generation_;
+      credentials_ = credentials;
+      checked_at_ = backend_.clock.now();
+      has_home_keyspace_ = has_home_keyspace;
+    }
+    done(status);
+  };
+  if (home_keyspace == keyspace_name_ || (home_keyspace.empty() && !has_home_keyspace_)) {
+    return on_entered({});
+  }
+  use_keyspace(home_keyspace.empty() ? std::string(kv::kDefaultKeyspace) : home_keyspace,
+               std::move(on_entered));
+}
+
+void LoginState::recheck() {
+  if (caller_ == nullptr || is_anonymous() || is_checking()) {
+    return;
+  }
+  // Connection::last_active_at() would not do: it stands still while buffered commands wait behind
+  // a BLPOP.
+  const Instant now = backend_.clock.now();
+  if (now < checked_at_ + Authenticator::kRecheckInterval) {
+    return;
+  }
+  checked_at_ = now;
+  ASSERT(waiting_for_check_.empty());
+  state_ = State::kChecking;
+  backend_.authenticator->authenticate(
+      credentials_, /*peer=*/"",
+      [this, login = login_generation_,
+       owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
+        ASSERT(is_checking());
+        state_ = State::kCurrent;
+        checked_at_ = backend_.clock.now();  // otherwise a slow check would be repeated at once
+        if (login == login_generation_) {    // otherwise the client has logged in again meanwhile
+          end_recheck(admitted);
+        }
+        for (UniqueFunction<void()>& callback : std::exchange(waiting_for_check_, {})) {
+          callback();
+        }
+      });
+  if (is_checking()) {
+    backend_.run_after(Authenticator::kRecheckTimeout, [this, now,
+                                                        owner = connection_.weak_from_this()] {
+      if (const auto connection = owner.lock(); connection && is_checking() && checked_at_ == now) {
+        connection->close();
+      }
+    });
+  }
+}
+
+void LoginState::end_recheck(const Result<CallerRef>& admitted) {
+  ASSERT(caller_ != nullptr && !is_anonymous(), "a recheck must not undo a logout");
+  // If this node cannot read the list of users right now, the client keeps its old rights.
+  if (admitted.status().code() == Code::kUnavailable) {
+    return;
+  }
+  if (!admitted.ok() || !(*admitted)->has_all_grants_of(*caller_)) {
+    ++revocations_;
+  }
+  set_caller(admitted.ok() ? *admitted : nullptr);
+  // The node was too busy to check the password, which may well be right. Close the connection,
+  // because connection pools log in again after a disconnection, but not after NOAUTH.
+  if (admitted.status().code() == Code::kResourceExhausted) {
+    backend_.timer.defer([owner = connection_.shared_from_this()] { owner->close(); });
+  }
+}
+
+void LoginState::when_rights_current(UniqueFunction<void()> callback) {
+  recheck();
+  if (is_checking()) {
+    waiting_for_check_.push_back(std::move(callback));
+  } else {
+    callback();
+  }
+}
+
+void LoginState::set_caller(CallerRef caller) {
+  if (caller == nullptr && backend_.authenticator != nullptr) {
+    caller_ = anonymous_caller();
+  } else {
+    caller_ = std::move(caller);
+  }
+  connection_.set_authenticated(!is_anonymous());
+}
+
+bool LoginState::is_anonymous() const {
+  return backend_.authenticator != nullptr && (caller_ == nullptr || caller_ == anonymous_caller());
+}
+
+bool LoginState::has_rights(uint8_t rights, std::string_view prefix) const {
+  return caller_ == nullptr ||
+         caller_->is_allowed(
+             rights, {static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()}, prefix);
+}
+
+bool LoginState::has_grant() const {
+  return caller_ == nullptr ||
+         !caller_->grants_in({static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()})
+              .empty();
+}
+
+std::string LoginState::stale_rights_error() const {
+  Status status;
+  if (caller_ != nullptr) {
+    status = backend_.authenticator->check_rights_current(*caller_);
+  }
+  if (!status.ok()) {
+    return "CLUSTERDOWN " + std::string(status.message());
+  }
+  return "";
+}
+
+void LoginState::audit(std::string_view action, std::string_view outcome) const {
+  if (backend_.authenticator != nullptr && !is_anonymous()) {
+    backend_.authenticator->audit(caller_->name(), connection_.peer(),
+                                  "resp " + std::string(action), outcome);
+  }
+}
+
+// ---- the keyspace -------------------------------------------------------------------------------
+
+void LoginState::use_keyspace(const std::string& keyspace, Done done) {
+  backend_.keyspaces.resolve(
+      keyspace, [this, owner = connection_.shared_from_this(), keyspace, done = std::move(done)](
+                    const Status& status, kv::KeyspaceId found) mutable {
+        if (status.ok()) {
+          keyspace_ = kv::parent_keyspace(found);
+          db_ = kv::db_of(found);
+          keyspace_name_ = keyspace_.none() ? "" : kv::parent_name(keyspace);
+          is_keyspace_dropped_ = false;
+          resolved_at_ = backend_.clock.now();
+        }
+        done(status);
+      });
+}
+
+std::string LoginState::database_name() const { return kv::name_of_database(db_, keyspace_name()); }
+
+std::string LoginState::keyspace_name() const {
+  if (keyspace_name_.empty()) {
+    return std::string(Caller::kDefaultScopeName);
+  }
+  return keyspace_name_;
+}
+
+void LoginState::resolve_again() {
+  const Instant now = connection_.last_active_at();
+  if (now < resolved_at_ + kResolveInterval) {
+    return;
+  }
+  resolved_at_ = now;
+  backend_.keyspaces.resolve(
+      keyspace_name_, [this, name = keyspace_name_, owner = connection_.shared_from_this()](
+                          const Status& status, kv::KeyspaceId found) {
+        if (name == keyspace_name_) {  // otherwise the client has switched keyspaces meanwhile
+          if (status.ok()) {
+            keyspace_ = found;
+          }
+          is_keyspace_dropped_ = status.code() == Code::kNotFound;
+        }
+      });
+}
+
+}  // namespace quorate::resp

@@ -1,0 +1,570 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/client/pipeline.h"
+
+#include <algorithm>
+#include <numeric>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/mutant.h"
+#include "base/shrink.h"
+#include "resp/client/large_replies.h"
+#include "resp/commands/command_spec.h"
+#include "state/slots.h"
+
+namespace quorate::resp {
+namespace {
+
+// The size limits for batching commands into one request. A single command may be larger.
+constexpr size_t kRunCommandsMax = 1'000;
+constexpr size_t kRunBytesMax = 1024 * 1024;
+// How long a batch is retried while its group has no leader. It is long enough for several
+// elections.
+constexpr Duration kLeaderTimeout = Duration::seconds(10);
+constexpr Duration kRetryPauseStep = Duration::millis(2);
+constexpr Duration kRetryPauseMax = Duration::millis(50);
+// A restarted node refuses absolute expiry times until it has checked its clock against the
+// cluster's time. For up to this long after startup, writes wait for that check, so that clients
+// normally never see that error.
+constexpr Duration kClockCheckTimeout = Duration::seconds(5);
+
+bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
+
+// True if the client may not write any key of its keyspace.
+bool is_read_only_user(const LoginState& login) {
+  if (login.caller() == nullptr || login.has_rights(rights::kWrite, "")) {
+    return false;
+  }
+  const Caller::AccessScope scope{static_cast<uint8_t>(state::ServiceId::kKv),
+                                  login.keyspace().value()};
+  return std::ranges::none_of(login.caller()->grants_in(scope), [](const Caller::Grant* grant) {
+    return (grant->rights & rights::kWrite) != 0;
+  });
+}
+
+bool runs_lua(std::string_view commands) {
+  std::vector<std::string_view> words;
+  for (Reader reader(commands); redis::read_command(reader, words);) {
+    const redis::Command* const command = redis::find_command(words.front());
+    if (command != nullptr && (command->flags & kRunsLua) != 0) {
+      return true;
+    }
+  }
+  return false;
+}
+
+}  // namespace
+
+void CommandBatch::add(const redis::Command& command, Arguments arguments) {
+  redis::append_command(arguments, commands);
+  // Replicas might compute different results for a kSpeculative command: a script, or a geo
+  // command, which depends on the machine's libm. If the batch writes, only the leader runs it, and
+  // replicates the effects. A batch of geo reads replicates nothing, so it stays a query.
+  has_speculative = has_speculative || (command.flags & kSpeculative) != 0;
+  writes = writes || !command.is_plain_read();
+  is_put = (command.flags & kPut) != 0 && arguments.size() == 3;
+}
+
+// ---- batching -----------------------------------------------------------------------------------
+
+bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint16_t slot) const {
+  // A node that is short of memory still accepts a SET that does not enlarge its value. It only
+  // checks for this case if the SET is sent alone (as a kv::Put), so do not batch commands then.
+  if (!is_idle() && backend_.is_short_of_memory()) {
+    return false;
+  }
+  if (next_.tickets.empty()) {
+    return true;
+  }
+  size_t bytes = next_.commands.size();
+  for (const std::string_view argument : arguments) {
+    bytes += argument.size() + 1;
+  }
+  // A script may only use the keys of one partition, and the batch has a single hash slot to
+  // identify that partition. So all commands must have the same slot if the batch contains a
+  // kSpeculative command, such as a script.
+  const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
+  return next_.tickets.size() < kRunCommandsMax && bytes <= kRunBytesMax &&
+         (!is_speculative || slot == next_.slot);
+}
+
+void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
+                   ReplyTicket ticket) {
+  ASSERT(next_.tickets.size() < kRunCommandsMax);
+  ASSERT(next_.tickets.empty() || next_.tickets.back() < ticket, "commands must keep their order");
+  if (next_.tickets.empty()) {
+    next_.permitted_at = login_.checked_at();
+  }
+  const bool had_write = next_.writes;
+  next_.add(command, arguments);
+  // XREADGROUP is first tried as a read, so that polling an idle stream does not fill the log.
+  if ((command.flags & kBlocking) != 0) {
+    next_.writes = had_write;
+  }
+  next_.slot = slot;
+  next_.tickets.push_back(ticket);
+}
+
+bool Pipeline::flush() {
+  if (state_ != State::kIdle || next_.tickets.empty()) {
+    return false;
+  }
+  ASSERT(sent_.tickets.empty() && !sent_.done, "at most one batch may be in flight");
+  // The two batches swap their buffers, so that a steady pipeline allocates nothing.
+  sent_.commands.swap(next_.commands);
+  sent_.tickets.swap(next_.tickets);
+  sent_.slot = next_.slot;
+  sent_.permitted_at = next_.permitted_at;
+  sent_.mode = state::kUnspecifiedRead;  // commands with a READ prefix never get here
+  sent_.is_put = next_.is_put;
+  sent_.writes = std::exchange(next_.writes, false);
+  sent_.has_speculative = std::exchange(next_.has_speculative, false);
+  begin_batch();
+  return true;
+}
+
+void Pipeline::start(CommandBatch batch) {
+  ASSERT(batch.done && batch.tickets.empty());
+  if (state_ != State::kIdle) {
+    queued_.push_back(std::move(batch));
+    return;
+  }
+  ASSERT(sent_.tickets.empty() && !sent_.done, "at most one batch may be in flight");
+  sent_ = std::move(batch);
+  begin_batch();
+}
+
+// ---- sending ------------------------------------------------------------------------------------
+
+void Pipeline::begin_batch() {
+  deadline_ = Instant::never();
+  uses_other_protocol_ = false;
+  send();
+}
+
+// Checks the user's rights again before a batch is sent, because the batch may have waited for an
+// hour behind slow scripts. Returns true if it may be sent now. If the check is still running, the
+// batch is sent later. If the rights were revoked, the connection is closed, as Redis does when a
+// user is deleted.
+bool Pipeline::confirm_rights() {
+  // The caller of start() has just checked the rights, so only a retry needs a check.
+  const bool is_started = sent_.tickets.empty();
+  if (is_started && deadline_ == Instant::never()) {
+    revocations_ = login_.revocations();
+    return true;
+  }
+  login_.recheck();
+  if (login_.is_checking()) {
+    state_ = State::kPaused;
+    login_.when_rights_current([this] { send_later({}); });
+    return false;
+  }
+  if (is_started && revocations_ != login_.revocations()) {
+    connection_.close();
+    on_failure(Status(Code::kPermissionDenied, "the user's rights have changed"));
+    return false;
+  }
+  if (is_started || std::exchange(sent_.permitted_at, login_.checked_at()) == login_.checked_at()) {
+    return true;
+  }
+  std::vector<std::string_view> words;
+  std::string error;
+  for (Reader reader(sent_.commands); redis::read_command(reader, words);) {
+    const redis::Command& command = *redis::find_command(words, error);
+    const Status status = kv::Api::permit(login_.caller(), login_.keyspace(), command, words);
+    if (!status.ok()) {
+      login_.audit(command.name, "403");
+      next_ = {};  // these commands must not run without their predecessors
+      connection_.close();
+      on_failure(status);
+      return false;
+    }
+  }
+  return true;
+}
+
+// Sends the batch `sent_` to its group. Handing the batch to the Api must be the last step here,
+// because the completion callback may run synchronously and send the next batch.
+void Pipeline::send() {
+  // Backpressure: produce no more replies until the client has read the earlier ones.
+  if (!sent_.tickets.empty() && !connection_.is_closed() &&
+      connection_.is_congested(sent_.tickets.front())) {
+    state_ = State::kPaused;
+    return connection_.notify_on_progress([this] { send_later({}); });
+  }
+  state_ = State::kSent;
+  if (backend_.authenticator != nullptr && !confirm_rights()) {
+    return;
+  }
+  if (deadline_ == Instant::never()) {
+    deadline_ = backend_.clock.now() + kLeaderTimeout;
+    retries_ = 0;
+  }
+  // The node retries a write internally, for example after a change of leader. The group recognizes
+  // those retries by the client's ONCE id if there is one, and otherwise by this node's Raft client
+  // session.
+  const bool has_idempotency_key = !sent_.options.key.none();
+  const SessionId session = has_idempotency_key ? SessionId() : state::kOwnSession;
+  if (sent_.is_put && send_as_put(session)) {
+    return;
+  }
+  if (sent_.writes && backend_.kv.proposer().is_clock_skewed() &&
+      backend_.clock.now() < backend_.created_at + kClockCheckTimeout) {
+    return send_later(kRetryPauseMax);
+  }
+  kv::WriteOptions options = sent_.options;
+  options.session = session;
+  options.caller = login_.caller();
+  const bool writes = sent_.writes || has_idempotency_key || !options.fence.none();
+  kv::RedisBatch& batch = sent_.batch;
+  // A reader's commands can need the log too, after ONCE, or because SORT counts as a write. Only
+  // the leader runs them, so that a reader cannot occupy every replica.
+  batch.is_speculative = writes && (sent_.has_speculative || is_read_only_user(login_));
+  batch.keyspace = login_.keyspace();
+  batch.db = login_.db();
+  batch.level = backend_.active_level();
+  batch.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
+  // The seed is for commands such as SPOP. With an idempotency key (ONCE), it must be constant,
+  // because the group only recognizes a client's retry if the request has the same bytes.
+  batch.seed = has_idempotency_key ? 0 : backend_.random() >> 40;
+  // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
+  // also stop those that release a lock or drain a queue.
+  batch.growth = kv::RedisBatch::GrowthPolicy::kAny;
+  if (batch.is_speculative && !has_idempotency_key && backend_.is_short_of_memory()) {
+    batch.growth = backend_.kv.proposer().has_memory_reserve()
+                       ? kv::RedisBatch::GrowthPolicy::kToDrain
+                       : kv::RedisBatch::GrowthPolicy::kNone;
+  }
+  // The group stores the answer to a ONCE command for retries, but a large reply is not kept.
+  batch.accepts_large_reply = backend_.large_replies != nullptr && !has_idempotency_key;
+  batch.commands = sent_.commands;
+  // A retry with ONCE has the same user, but may come from another address.
+  batch.client =
+      batch.is_speculative && !has_idempotency_key ? connection_.peer() : std::string_view();
+  batch.user = batch.is_speculative && options.caller ? options.caller->name() : std::string_view();
+  batch.access =
+      backend_.kv.access_of(options.caller, batch.keyspace, sent_.slot, batch.is_speculative);
+  auto done = [this, owner = connection_.shared_from_this()](
+                  const Result<kv::RedisBatchResult>& result, const state::AnswerOrigin& origin) {
+    on_result(result, origin.node);
+  };
+  if (writes) {
+    backend_.kv.run(group_, batch, options, std::move(done));
+  } else {
+    backend_.kv.run_query(group_, batch, {.mode = sent_.mode, .caller = options.caller},
+                          std::move(done));
+  }
+}
+
+// Sends a batch that consists of one plain SET as a kv::Put, for which the state machine has a fast
+// path. Returns false if the batch does not qualify.
+bool Pipeline::send_as_put(SessionId session) {
+  if (sent_.tickets.size() != 1 || sent_.commands.size() > kRunBytesMax) {
+    return false;
+  }
+  Reader reader(sent_.commands);
+  (void)reader.varint();  // the number of words
+  (void)reader.bytes();   // the name
+  const kv::Put put{.keyspace = login_.database(), .key = reader.bytes(), .value = reader.bytes()};
+  if (!redis::key_error(put.key).empty()) {
+    return false;
+  }
+  backend_.kv.write_to_group(
+      group_, put, {.session = session},
+      [this, owner = connection_.shared_from_this()](const Result<kv::PutResult>& put_result,
+                                                     const state::AnswerOrigin&) {
+        if (!put_result.ok()) {
+          return on_failure(put_result.status());
+        }
+        report_if_slow(1);
+        record_write(put_result->revision, put_result->revision);
+        connection_.finish(sent_.tickets.front(), [](ReplyWriter& reply) { reply.ok(); });
+        end_batch(put_result.status(), {});
+      });
+  return true;
+}
+
+void Pipeline::send_later(Duration delay) {
+  ASSERT(state_ != State::kIdle);
+  state_ = State::kPaused;
+  backend_.run_after(delay, [this, owner = connection_.shared_from_this()] {
+    ASSERT(state_ == State::kPaused, "a paused batch must be resumed only once");
+    send();
+  });
+}
+
+// ---- answers ------------------------------------------------------------------------------------
+
+void Pipeline::record_write(Revision first, Revision last) {
+  if (backend_.on_written && !first.none() && first <= last) {
+    backend_.on_written(connection_.id(), {group_, first, last});
+  }
+}
+
+void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
+  const auto audit = [this](std::string_view name, std::string_view outcome) {
+    login_.audit(std::string(name) + " " + login_.keyspace_name() + " in a script", outcome);
+  };
+  for (const std::string_view name : result.destructive) {
+    audit(name, "asked");
+  }
+  for (const redis::ScriptCallCount& calls : result.script_calls) {
+    if (calls.denied > 0) {
+      audit(calls.name, "403");  // the script may have hidden the error with pcall
+    }
+    if (backend_.on_script_calls) {
+      backend_.on_script_calls(calls);
+    }
+  }
+}
+
+void Pipeline::on_result(const Result<kv::RedisBatchResult>& result, NodeId node) {
+  if (!result.ok()) {
+    on_failure(result.status());
+  } else if (result->end == kv::RedisBatchResult::Outcome::kNoReplyMemory) {
+    wait_for_reply_memory();
+  } else if (result->large_reply_id != 0) {
+    fetch_large_reply(*result, node);
+  } else {
+    on_answer(*result);
+  }
+}
+
+// Only reads have run, so `batch_result` has no views that could dangle, and the batch is safe to
+// repeat.
+void Pipeline::fetch_large_reply(const kv::RedisBatchResult& batch_result, NodeId node) {
+  auto done = [this, owner = connection_.shared_from_this(),
+               result = batch_result](Result<std::string> replies) mutable {
+    if (replies.status().reason() == Reason::kOverloaded) {
+      return wait_for_reply_memory();
+    }
+    if (!replies.ok()) {
+      return on_failure(replies.status());
+    }
+    result.replies = *replies;
+    connection_.offer_buffer(&*replies);
+    on_answer(result);
+    connection_.offer_buffer(nullptr);
+  };
+  const size_t bytes =
+      std::accumulate(batch_result.sizes.begin(), batch_result.sizes.end(), size_t{0});
+  backend_.large_replies->fetch({node, batch_result.large_reply_id, bytes},
+                                backend_.lifetime.guard(std::move(done)));
+}
+
+// The pause is long, because each attempt occupies the partition. After it, clients that have read
+// nothing can be disconnected to make room.
+void Pipeline::wait_for_reply_memory() {
+  if (backend_.clock.now() < deadline_ && !connection_.is_closed()) {
+    return send_later(listener::kStuckTime);
+  }
+  on_failure(LargeReplies::out_of_memory_error());
+}
+
+void Pipeline::on_answer(const kv::RedisBatchResult& result) {
+  ASSERT(state_ == State::kSent && deadline_ != Instant::never());
+  record_write(result.first_revision, result.revision);
+  record_script_calls(result);
+  if (sent_.is_probe && result.end == kv::RedisBatchResult::Outcome::kWrites) {
+    return end_batch(Status(), result);
+  }
+  const bool is_large = result.end == kv::RedisBatchResult::Outcome::kLargeReply;
+  const bool needs_log = is_large || result.end == kv::RedisBatchResult::Outcome::kWrites ||
+                         result.end == kv::RedisBatchResult::Outcome::kTooLong;
+  if (needs_log && result.sizes.empty()) {
+    // A read-only query stops at a command that needs to write or takes too long. Here that was the
+    // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
+    // then runs it in time slices, and logs only its effects, of which there are none. Blocking
+    // commands are the exception, because a speculative pop could not be put back. A read with a
+    // large reply takes the same path as a slow one.
+    sent_.writes = true;
+    sent_.has_speculative = sent_.has_speculative || is_large ||
+                            (result.end == kv::RedisBatchResult::Outcome::kTooLong &&
+                             sent_.batch.kind != kv::RedisBatch::Kind::kBlocking);
+    // Each attempt scans the arguments several times, so a large batch yields to others first.
+    if (sent_.commands.size() > kRunBytesMax) {
+      return send_later(kRetryPauseStep);
+    }
+    return send();
+  }
+  report_if_slow(result.sizes.size());
+  backend_.lookups += result.lookups;
+  if (uses_other_protocol_) {
+    ASSERT(sent_.tickets.empty(), "a command with ONCE must be sent alone");
+    const std::string replies = convert_replies(result.replies, connection_.protocol());
+    kv::RedisBatchResult converted = result;
+    converted.replies = replies;
+    return end_batch(Status(), converted);
+  }
+  if (!sent_.done) {
+    deliver(result);
+  }
+  if (sent_.tickets.empty()) {
+    return end_batch(Status(), result);
+  }
+  // If the connection was closed, for example by CLIENT KILL, drop the rest of the batch, since
+  // each command may take seconds. Drop the next batch too: it must not run without its
+  // predecessors.
+  if (connection_.is_closed()) {
+    next_ = {};
+    return end_batch(Status(), result);
+  }
+  // The group has stopped partway through the batch, for example at a slow command. Send the rest
+  // from a timer instead of directly, which is fair to other clients and avoids deep recursion.
+  deadline_ = Instant::never();
+  send_later({});
+}
+
+// Reports the batch to SLOWLOG if it took too long. `count` is the number of commands that the
+// group has run.
+void Pipeline::report_if_slow(size_t count) {
+  const Duration time = backend_.clock.now() - deadline_ + kLeaderTimeout;
+  if (time >= backend_.slow_threshold && backend_.on_slow) {
+    backend_.on_slow(connection_, time, sent_.commands, count);
+  }
+}
+
+// Writes the replies, and removes their commands from the batch.
+void Pipeline::deliver(const kv::RedisBatchResult& result) {
+  const size_t count = std::min(result.sizes.size(), sent_.tickets.size());
+  std::string_view replies = result.replies;
+  for (size_t at = 0; at < count; ++at) {
+    const std::string_view bytes = replies.substr(0, result.sizes[at]);
+    replies.remove_prefix(bytes.size());
+    connection_.finish(sent_.tickets[at],
+                       [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
+  }
+  sent_.tickets.erase(sent_.tickets.begin(), sent_.tickets.begin() + static_cast<ptrdiff_t>(count));
+  if (!sent_.tickets.empty()) {
+    Reader reader(sent_.commands);
+    std::vector<std::string_view> words;
+    for (size_t at = 0; at < count && redis::read_command(reader, words); ++at) {
+    }
+    sent_.commands.erase(0, sent_.commands.size() - reader.remaining());
+  }
+}
+
+bool is_timeout_conclusive(const Caller* caller, RequestKind kind) {
+  const auto allows_writes = [kind](const Caller::Grant& grant) {
+    const bool is_for_keys = grant.service == static_cast<uint8_t>(state::ServiceId::kKv);
+    return (grant.rights & rights::kWrite) != 0 &&
+           (grant.service == Caller::kEveryService || is_for_keys == (kind == RequestKind::kKeys));
+  };
+  return kind != RequestKind::kCache &&
+         (caller == nullptr || std::ranges::any_of(caller->grants(), allows_writes));
+}
+
+void report_failure(Backend& backend, const LoginState& login, const FailedRequest& request,
+                    const Status& status) {
+  if (info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
+      backend.on_timeout) {
+    // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
+    backend.on_timeout(request.group, request.started_at, login.caller(),
+                       status.code() == Code::kResourceExhausted ||
+                           !is_timeout_conclusive(login.caller(), request.kind) ||
+                           (request.kind == RequestKind::kKeys && is_read_only_user(login)));
+  }
+}
+
+void Pipeline::on_failure(const Status& status) {
+  ASSERT(state_ == State::kSent);
+  if (may_have_other_protocol(sent_.options, status) &&
+      !std::exchange(uses_other_protocol_, true)) {
+    return send();
+  }
+  const bool was_not_executed =
+      info_of(status.code()).retry == RetrySafety::kSafe && !is_short_of_memory(status);
+  if (was_not_executed && backend_.clock.now() < deadline_ && !connection_.is_closed()) {
+    return send_later(std::min(kRetryPauseStep * retries_++, kRetryPauseMax));
+  }
+  if (MUTANT(pipeline_retries_unknown_outcomes) && status.code() == Code::kUnknownOutcome &&
+      !connection_.is_closed()) {
+    return send_later(kRetryPauseMax);
+  }
+  report_failure(backend_, login_, {group_, deadline_ - kLeaderTimeout}, status);
+  // The script may have called a command such as FLUSHALL, but the response that would say so is
+  // lost. So write an audit log entry to be safe.
+  if (status.code() == Code::kUnknownOutcome && runs_lua(sent_.commands)) {
+    login_.audit("a script in " + login_.keyspace_name() + " with an unknown outcome", "asked");
+  }
+  if (is_outcome_unknown(status) && !sent_.done && !MUTANT(pipeline_reports_lost_leader)) {
+    connection_.close();
+    // Drop the queued commands too: they must not overtake a batch that may still be applied.
+    next_ = {};
+  }
+  for (const ReplyTicket ticket : sent_.tickets) {
+    connection_.finish(ticket, [&](ReplyWriter& reply) { write_failure(status, reply); });
+  }
+  end_batch(status, {});
+}
+
+void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& result) {
+  ASSERT(state_ == State::kSent);
+  state_ = State::kIdle;
+  if (sent_.done) {
+    CommandBatch ended = std::exchange(sent_, {});  // the callback may start another batch
+    ended.done(status, result);
+  } else {
+    sent_.tickets.clear();
+    sent_.commands.clear();
+    if (sent_.commands.capacity() > kRunBytesMax / 16) {
+      shrink_to_fit(sent_.commands);
+    }
+    flush();
+  }
+  if (state_ == State::kIdle && !queued_.empty()) {
+    CommandBatch next = std::move(queued_.front());
+    queued_.erase(queued_.begin());
+    start(std::move(next));
+  }
+}
+
+// If the cluster gives no definite answer, for example because it has no leader, the client's
+// connection is closed, as if a Redis server had failed. Rejections for overload or lack of memory
+// are excluded: the client must see these errors, or it would reconnect and resend the command.
+// The same holds for a retry whose id was forgotten.
+bool is_outcome_unknown(const Status& status) {
+  return info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
+         status.reason() != Reason::kOverloaded && status.reason() != Reason::kForgotten;
+}
+
+// Re-encodes `replies` in the RESP version `protocol`. Nested values need no recursion, because an
+// array or map is just a header with a size, followed by its elements as ordinary values.
+std::string convert_replies(std::string_view replies, int protocol) {
+  constexpr size_t kVerbatimPrefixBytes = 4;  // "txt:"
+  std::string out;
+  ReplyWriter reply(out, protocol);
+  const auto consume = [&replies](size_t bytes) {
+    const std::string_view part = replies.substr(0, bytes);
+    replies.remove_prefix(std::min(part.size() + 2, replies.size()));
+    return part;
+  };
+  while (!replies.empty()) {
+    const char type = replies.front();
+    replies.remove_prefix(1);
+    const std::string_view text = consume(replies.find("\r\n"));
+    uint64_t size = 0;
+    const bool has_size = parse_whole_number(text, size);
+    if (type == '_' || ((type == '$' || type == '*') && !has_size)) {
+      reply.null();
+    } else if (type == '$') {
+      reply.bulk(consume(size));
+    } else if (type == '=') {
+      const std::string_view verbatim = consume(size);
+      reply.verbatim(verbatim.substr(std::min(verbatim.size(), kVerbatimPrefixBytes)));
+    } else if (type == '%') {
+      reply.map(size);
+    } else if (type == '~') {
+      reply.set(size);
+    } else if (type == '#') {
+      reply.boolean(text == "t");
+    } else if (type == ',' || type == '(') {
+      reply.number(text);
+    } else {
+      out.append(1, type).append(text).append("\r\n");
+    }
+  }
+  return out;
+}
+
+}  // namespace quorate::resp

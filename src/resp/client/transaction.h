@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+// Transaction: the commands that a connection has queued since MULTI, and the keys that it watches.
+//
+//            begin()               abort(): a command was rejected
+//   kNone  ---------->  kQueuing  --------------------------------->  kAborted
+//     ^                    |                                             |
+//     +--------------------+---------------------------------------------+
+//                             extract(): EXEC, DISCARD or RESET
+//
+// EXEC sends the data commands to their Raft group as one atomic request (kv::RedisBatch). That
+// request also checks that the watched keys still have the revisions and expiry times that WATCH
+// saw. The connection runs the other commands, such as INFO, after the commit.
+#pragma once
+
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/assert.h"
+#include "listener/byte_budget.h"
+#include "resp/commands/command_table.h"
+
+namespace quorate::resp {
+
+class Transaction {
+ public:
+  enum class State : uint8_t { kNone, kQueuing, kAborted };
+  struct QueuedCommand {
+    const CommandTable::Entry* entry;
+    uint32_t offset;  // in QueuedState::encoded
+    bool runs_in_state_machine;
+  };
+  struct WatchedKey {
+    redis::DbIndex db;
+    std::string key;
+    Revision modified;       // zero if the key did not exist
+    uint64_t expiry_micros;  // the key's expiry time, as in kv::Item::expiry_micros()
+    Revision since;          // for a missing key, the group's revision at the WATCH
+  };
+  struct QueuedState {
+    explicit QueuedState(listener::ByteReservation memory) : reservation(std::move(memory)) {}
+    // The result is valid until the next call.
+    [[nodiscard]] Arguments arguments_of(const QueuedCommand& command);
+
+    std::vector<QueuedCommand> commands;
+    std::vector<WatchedKey> watched;
+    std::string encoded;                    // the commands; see redis::append_command()
+    std::vector<std::string_view> decoded;  // the last result of arguments_of()
+    size_t command_bytes = 0;
+    size_t watched_bytes = 0;
+    size_t cluster_reads = 0;  // commands such as INFO, which run after the commit
+    size_t slow_commands = 0;  // commands that the connection runs itself, without kFast
+    listener::ByteReservation reservation;
+  };
+
+  // The memory of queued commands and watched keys counts against the node-wide limit that
+  // `reservation` belongs to.
+  explicit Transaction(listener::ByteReservation reservation)
+      : reservation_(std::move(reservation)) {}
+
+  // REQUIRES: state() is kNone.
+  void begin() {
+    ASSERT(!is_open() && queued() == 0);
+    state_ = State::kQueuing;
+  }
+  // Makes EXEC fail, because a command was rejected after MULTI. Does nothing outside a
+  // transaction.
+  void abort() {
+    if (state_ == State::kQueuing) {
+      state_ = State::kAborted;
+    }
+  }
+  // queue() and watch() return an error message, or "" on success. A failed call changes nothing.
+  [[nodiscard]] std::string_view queue(CommandTable::Entry& entry, Arguments arguments,
+                                       bool runs_in_state_machine);
+  [[nodiscard]] std::string_view watch(std::span<const WatchedKey> keys);
+  // REQUIRES: state() is kNone.
+  void unwatch() {
+    ASSERT(!is_open());
+    contents_.reset();
+  }
+  // Ends the transaction and all watches, and returns their data.
+  std::unique_ptr<QueuedState> extract();
+
+  [[nodiscard]] State state() const { return state_; }
+  [[nodiscard]] bool is_open() const { return state_ != State::kNone; }
+  [[nodiscard]] size_t queued() const { return contents_ ? contents_->commands.size() : 0; }
+  [[nodiscard]] size_t watched() const { return contents_ ? contents_->watched.size() : 0; }
+
+ private:
+  QueuedState& contents();
+
+  // A handle to the node's memory budget. No bytes are charged to this handle: each transaction
+  // creates its own ByteReservation from it.
+  listener::ByteReservation reservation_;
+  State state_ = State::kNone;
+  std::unique_ptr<QueuedState> contents_;  // null while nothing is queued or watched
+};
+
+}  // namespace quorate::resp

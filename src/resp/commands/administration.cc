@@ -1,0 +1,549 @@
+// SPDX-License-Identifier: Apache-2.0
+// Implements the server commands: CONFIG, TIME, ROLE, WAIT, and those that exist only so that
+// monitoring tools can connect. The command table entries of INFO and COMMAND are here too.
+#include <algorithm>
+
+#include "base/glob.h"
+#include "redis/messages.h"
+#include "resp/client/reply_target.h"
+#include "resp/commands/families.h"
+
+namespace quorate::resp {
+namespace {
+
+void run_time(Client& client, Arguments, ReplyWriter& reply) {
+  const int64_t micros = client.context().clock.wall().micros();
+  reply.array(2);
+  reply.bulk(std::to_string(micros / 1'000'000));
+  reply.bulk(std::to_string(micros % 1'000'000));
+}
+
+void run_role(Client& client, Arguments, ReplyWriter& reply) {
+  if (client.context().has_majority(client.keyspace())) {
+    reply.array(3);
+    reply.bulk("master");
+    reply.integer(0);
+    return reply.array(0);
+  }
+  // This node cannot reach a majority. Reply like a Redis replica that has lost its master, so that
+  // health checks fail. "?" stands for the master's unknown address.
+  reply.array(5);
+  reply.field("slave", "?");
+  reply.integer(0);
+  reply.field("connect", -1);
+}
+
+// Only REPLICAOF NO ONE is supported, and it changes nothing. It succeeds if this node can reach a
+// majority, because such a node already presents itself as a Redis master.
+void run_replicaof(Client& client, Arguments arguments, ReplyWriter& reply) {
+  if (!equals_ignore_case(arguments[1], "no") || !equals_ignore_case(arguments[2], "one")) {
+    reply.error("ERR a node cannot be a replica of Redis; use quorate kv import --follow");
+  } else if (!client.context().has_majority(client.keyspace())) {
+    reply.error("ERR this node cannot be a master, because it cannot reach a majority");
+  } else {
+    reply.ok();
+  }
+}
+
+void run_debug(Client&, Arguments, ReplyWriter& reply) {
+  reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
+}
+
+// Returns how many followers are guaranteed to have each acknowledged write: a majority minus the
+// leader. If the Raft groups differ in size, the smallest group counts.
+int64_t followers_with_writes(Client& client) {
+  size_t minimum = SIZE_MAX;
+  for (const SlotRangeView& slots : client.context().topology.view().slots) {
+    minimum = std::min(minimum, (slots.followers.size() + 1) / 2);
+  }
+  if (minimum == SIZE_MAX) {
+    return 0;
+  }
+  return static_cast<int64_t>(minimum);
+}
+
+std::string_view wait_timeout_error(std::string_view word) {
+  int64_t timeout = 0;
+  if (!parse_integer(word, timeout)) {
+    return "ERR timeout is not an integer or out of range";
+  }
+  return timeout < 0 ? "ERR timeout is negative" : "";
+}
+
+// Every acknowledged write is already on the disks of a majority, so WAIT returns at once.
+void run_wait(Client& client, Arguments arguments, ReplyWriter& reply) {
+  if (int64_t wanted = 0; !parse_integer(arguments[1], wanted)) {
+    reply.error(kNotAnInteger);
+  } else if (const std::string_view error = wait_timeout_error(arguments[2]); !error.empty()) {
+    reply.error(error);
+  } else {
+    reply.integer(followers_with_writes(client));
+  }
+}
+
+// WAITAOF returns at once, because a majority has already synced every acknowledged write. The two
+// numbers in its reply (local and replicas) add up to that majority.
+void run_waitaof(Client& client, Arguments arguments, ReplyWriter& reply) {
+  int64_t local = 0;
+  int64_t followers = 0;
+  if (!parse_integer(arguments[1], local)) {
+    reply.error(kNotAnInteger);
+  } else if (local < 0 || local > 1) {
+    reply.error("ERR value is out of range, value must between 0 and 1");
+  } else if (!parse_integer(arguments[2], followers) || followers < 0) {
+    reply.error(redis::kNotPositive);
+  } else if (const std::string_view error = wait_timeout_error(arguments[3]); !error.empty()) {
+    reply.error(error);
+  } else if (!client.context().syncs_writes) {
+    reply.error("ERR WAITAOF cannot be used unless storage.sync is always");
+  } else {
+    reply.array(2);
+    reply.integer(1);
+    reply.integer(followers_with_writes(client));
+  }
+}
+
+// ---- CONFIG -------------------------------------------------------------------------------------
+
+enum class SettingKind : uint8_t {
+  kFixed,  // CONFIG SET accepts only the current value
+  // A setting that tunes one of Redis's internal encodings. It has no effect here, but the node
+  // remembers the value for CONFIG GET.
+  kIgnored,
+  kNode,    // a number that applies to this node
+  kMemory,  // the memory limit of all nodes
+  // A setting that is stored in the keyspace's Raft groups, so all nodes see the same value.
+  kKeyspace,
+};
+
+struct ConfigParameter {
+  std::string_view name;
+  SettingKind kind;
+  std::string_view first = {};                 // the default
+  std::string (*value)(Client& it) = nullptr;  // if not null, computes the value
+  std::string_view old_name = {};
+  void (*set)(Context& context, int64_t number) = nullptr;  // for kNode
+  int64_t min = 0;
+  int64_t max = INT64_MAX;
+};
+
+constexpr ConfigParameter ignored_parameter(std::string_view name, std::string_view first,
+                                            std::string_view old_name = {}) {
+  return {name, SettingKind::kIgnored, first, nullptr, old_name};
+}
+
+constexpr ConfigParameter fixed_parameter(std::string_view name, std::string (*value)(Client& it)) {
+  return {name, SettingKind::kFixed, {}, value};
+}
+
+constexpr Duration kNeverSlow = Duration::nanos(INT64_MAX);
+
+constexpr ConfigParameter kSettings[] = {
+    {"appendfsync", SettingKind::kFixed, "always"},
+    {"appendonly", SettingKind::kFixed, "yes"},
+    fixed_parameter("cluster-enabled",
+                    [](Client& it) {
+                      return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
+                    }),
+    {"databases", SettingKind::kFixed, "16"},
+    ignored_parameter("hash-max-listpack-entries", "128", "hash-max-ziplist-entries"),
+    ignored_parameter("hash-max-listpack-value", "64", "hash-max-ziplist-value"),
+    ignored_parameter("hll-sparse-max-bytes", "3000"),
+    {"latency-monitor-threshold", SettingKind::kFixed, "0"},
+    ignored_parameter("list-compress-depth", "0"),
+    ignored_parameter("list-max-listpack-size", "-2", "list-max-ziplist-size"),
+    fixed_parameter(
+        "maxclients",
+        [](Client& it) { return std::to_string(it.context().server.connections_max()); }),
+    {"maxmemory",
+     SettingKind::kMemory,
+     {},
+     [](Client& it) { return std::to_string(it.context().memory_limit()); }},
+    {redis::kPolicySetting, SettingKind::kKeyspace, "noeviction"},
+    {redis::kNotifySetting, SettingKind::kKeyspace},
+    {redis::kPopsSetting, SettingKind::kKeyspace, "held"},
+    fixed_parameter("proto-max-bulk-len",
+                    [](Client&) { return std::to_string(limits::kValueBytesMax); }),
+    {"save", SettingKind::kFixed},
+    ignored_parameter("set-max-intset-entries", "512"),
+    ignored_parameter("set-max-listpack-entries", "128"),
+    ignored_parameter("set-max-listpack-value", "64"),
+    {.name = "slowlog-log-slower-than",
+     .kind = SettingKind::kNode,
+     .value =
+         [](Client& it) {
+           const Duration after = it.context().slow_threshold;
+           return std::to_string(after == kNeverSlow ? -1 : after.micros());
+         },
+     .set =
+         [](Context& context, int64_t micros) {
+           context.slow_threshold = micros < 0 ? kNeverSlow : Duration::micros(micros);
+         },
+     .min = -1,
+     .max = INT64_MAX / 1'000},
+    {.name = "slowlog-max-len",
+     .kind = SettingKind::kNode,
+     .value = [](Client& it) { return std::to_string(it.context().slow_log.size_max()); },
+     .set = [](Context& context,
+               int64_t size) { context.slow_log.set_size_max(static_cast<size_t>(size)); },
+     .max = SlowLog::kEntriesMax},
+    ignored_parameter("stream-node-max-bytes", "4096"),
+    ignored_parameter("stream-node-max-entries", "100"),
+    fixed_parameter(
+        "timeout",
+        [](Client& it) { return std::to_string(it.context().idle_timeout.millis() / 1'000); }),
+    {.name = "tracking-table-max-keys",
+     .kind = SettingKind::kNode,
+     .value = [](Client& it) { return std::to_string(it.context().tracking.keys_max()); },
+     .set = [](Context& context,
+               int64_t count) { context.tracking.set_keys_max(static_cast<size_t>(count)); }},
+    ignored_parameter("zset-max-listpack-entries", "128", "zset-max-ziplist-entries"),
+    ignored_parameter("zset-max-listpack-value", "64", "zset-max-ziplist-value"),
+};
+
+const ConfigParameter* find_setting(std::string_view name) {
+  const auto* const found = std::ranges::find_if(kSettings, [name](const ConfigParameter& each) {
+    return equals_ignore_case(name, each.name) ||
+           (!name.empty() && equals_ignore_case(name, each.old_name));
+  });
+  return found == std::end(kSettings) ? nullptr : found;
+}
+
+std::string local_value(Client& client, const ConfigParameter& setting) {
+  const auto& changed = client.context().ignored_settings;
+  if (setting.value != nullptr) {
+    return setting.value(client);
+  }
+  if (changed.contains(setting.name)) {
+    return std::to_string(changed.at(setting.name));
+  }
+  return std::string(setting.first);
+}
+
+// Parses a size with Redis's units, where "k" is 1,000 bytes and "kb" is 1,024.
+std::optional<uint64_t> parse_memory(std::string_view text) {
+  constexpr std::pair<std::string_view, uint64_t> kMemoryUnits[] = {
+      {"", 1},          {"b", 1},        {"k", 1'000},         {"kb", 1 << 10},
+      {"m", 1'000'000}, {"mb", 1 << 20}, {"g", 1'000'000'000}, {"gb", 1 << 30}};
+  const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
+  uint64_t number = 0;
+  for (const auto& [unit, bytes] : kMemoryUnits) {
+    if (equals_ignore_case(text.substr(digits), unit) &&
+        parse_whole_number(text.substr(0, digits), number) && number <= UINT64_MAX / bytes) {
+      return number * bytes;
+    }
+  }
+  return std::nullopt;
+}
+
+std::string config_set_error(std::string_view name, std::string_view reason) {
+  return "ERR CONFIG SET failed (possibly related to argument '" + std::string(name) + "') - " +
+         std::string(reason);
+}
+
+// One setting in a CONFIG GET or CONFIG SET, with its value. Settings that are stored in Raft
+// groups (kKeyspace) are read or written one after the other, with one request each.
+struct SettingValue {
+  const ConfigParameter* setting;
+  std::string_view name;
+  std::string value;
+};
+using Listing = std::vector<SettingValue>;
+
+size_t next_keyspace_setting(const Listing& listing, size_t at) {
+  while (at < listing.size() && listing[at].setting->kind != SettingKind::kKeyspace) {
+    ++at;
+  }
+  return at;
+}
+
+void get_settings(const ReplyTarget& target, Listing listing, size_t from) {
+  const size_t at = next_keyspace_setting(listing, from);
+  if (at == listing.size()) {
+    return target.finish([&listing](ReplyWriter& reply) {
+      reply.map(listing.size());
+      std::ranges::for_each(listing,
+                            [&](const SettingValue& each) { reply.field(each.name, each.value); });
+    });
+  }
+  read_setting(target.client(), listing[at].name,
+               [target, listing, at](const Status& status, std::string_view value) mutable {
+                 if (!status.ok()) {
+                   return target.fail(status);
+                 }
+                 listing[at].value = value;
+                 get_settings(target, std::move(listing), at + 1);
+               });
+}
+
+void set_settings(const ReplyTarget& target, const Listing& listing, size_t from) {
+  if (const size_t at = next_keyspace_setting(listing, from); at < listing.size()) {
+    const std::string_view words[] = {"_set", listing[at].name, listing[at].value};
+    Client& client = target.client();
+    return client.run_in_groups(
+        client.context().kv.groups_of(client.keyspace(), {}), words,
+        [target, listing, at](const Status& status, std::string_view bytes) {
+          if (!status.ok()) {
+            target.fail(status);
+          } else if (bytes.starts_with('-')) {
+            target.finish([bytes](ReplyWriter& reply) { reply.out().append(bytes); });
+          } else {
+            set_settings(target, listing, at + 1);
+          }
+        });
+  }
+  Context& context = target.client().context();
+  for (const SettingValue& each : listing) {
+    int64_t number = 0;
+    if (each.setting->kind == SettingKind::kIgnored && parse_integer(each.value, number)) {
+      context.ignored_settings[each.name] = number;
+    } else if (each.setting->kind == SettingKind::kNode && parse_integer(each.value, number)) {
+      each.setting->set(context, number);
+    }
+  }
+  target.finish([](ReplyWriter& reply) { reply.ok(); });
+}
+
+// Changes the memory limit before the other settings. If the node refuses the limit, the CONFIG SET
+// then fails without having changed anything.
+void set_memory_and_settings(const ReplyTarget& target, const Listing& listing) {
+  const auto memory = std::ranges::find_if(
+      listing, [](const SettingValue& each) { return each.setting->kind == SettingKind::kMemory; });
+  const SetMemoryLimitCallback& set_limit = target.client().context().set_memory_limit;
+  if (memory == listing.end() || !set_limit) {
+    return set_settings(target, listing, 0);
+  }
+  set_limit(*parse_memory(memory->value), [target, listing](const Status& status) {
+    if (status.ok()) {
+      set_settings(target, listing, 0);
+    } else if (status.code() == Code::kInvalidArgument) {
+      target.fail(config_set_error("maxmemory", status.message()));
+    } else {
+      target.fail(status);
+    }
+  });
+}
+
+// Returns the reason why the setting cannot have this value, or an empty string if it can.
+std::string_view value_error(Client& client, const ConfigParameter& setting,
+                             std::string_view value) {
+  int64_t number = 0;
+  const bool is_memory = setting.kind == SettingKind::kMemory;
+  if (setting.kind == SettingKind::kFixed || (is_memory && !client.context().set_memory_limit)) {
+    if (local_value(client, setting) == value) {
+      return "";
+    }
+    return "can't set immutable config";
+  }
+  if (is_memory && !parse_memory(value).has_value()) {
+    return "argument must be a memory value";
+  }
+  if (!is_memory && setting.kind != SettingKind::kKeyspace && !parse_integer(value, number)) {
+    return "argument couldn't be parsed into an integer";
+  }
+  if ((is_memory || setting.kind == SettingKind::kNode) && !client.login().is_admin()) {
+    return "only administrators of the cluster may change this setting";
+  }
+  if (setting.kind == SettingKind::kNode && (number < setting.min || number > setting.max)) {
+    if (number < 0) {
+      return "argument must not be negative";
+    }
+    return "argument is too large";
+  }
+  return "";
+}
+
+// CONFIG GET is open to every user who has any permission in the keyspace. No setting is secret,
+// and client libraries read some settings when they connect.
+void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
+  constexpr size_t kPatternsMax = 256;
+  const ReplyTarget target = reply_target_of(client, ticket);
+  if (!client.login().has_grant()) {
+    return target.fail("NOPERM this user has no rights in the keyspace");
+  }
+  std::vector<Glob> patterns;
+  for (const std::string_view pattern : arguments.subspan(2)) {
+    std::optional<Glob> glob = Glob::compile(lower_case(pattern));
+    if (!glob.has_value() || patterns.size() == kPatternsMax) {
+      return target.fail("TOOLARGE there are too many patterns, or they are too long");
+    }
+    patterns.push_back(std::move(*glob));
+  }
+  Listing found;
+  for (const ConfigParameter& setting : kSettings) {
+    for (const std::string_view name : {setting.name, setting.old_name}) {
+      const auto matches = [name](const Glob& pattern) { return pattern.matches(name); };
+      if (!name.empty() && std::ranges::any_of(patterns, matches)) {
+        found.push_back({&setting, name, local_value(client, setting)});
+      }
+    }
+  }
+  get_settings(target, std::move(found), 0);
+}
+
+void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget target = reply_target_of(client, ticket);
+  if (!client.login().has_rights(rights::kAdmin, "")) {
+    return target.fail("NOPERM only administrators of the keyspace may use this command");
+  }
+  if (arguments.size() % 2 != 0) {
+    return target.fail("ERR wrong number of arguments for 'config|set' command");
+  }
+  Listing listing;
+  for (size_t at = 2; at < arguments.size(); at += 2) {
+    const ConfigParameter* const setting = find_setting(arguments[at]);
+    const std::string name(arguments[at].substr(0, 128));
+    if (setting == nullptr) {
+      return target.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
+                         "'");
+    }
+    const bool is_duplicate =
+        std::ranges::find(listing, setting, &SettingValue::setting) != listing.end();
+    const std::string reason(is_duplicate ? "duplicate parameter"
+                                          : value_error(client, *setting, arguments[at + 1]));
+    if (!reason.empty()) {
+      return target.fail(config_set_error(name, reason));
+    }
+    if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
+      return target.fail(error);
+    }
+    listing.push_back({setting, setting->name, std::string(arguments[at + 1])});
+  }
+  for (const SettingValue& listed : listing) {
+    client.audit("config|set " + std::string(listed.name), "asked");
+  }
+  set_memory_and_settings(target, listing);
+}
+
+void run_config_resetstat(Client& client, Arguments, ReplyWriter& reply) {
+  Context& context = client.context();
+  context.commands = context.errors = context.local_reads = 0;
+  context.lookups = {};
+  context.errors_by_code.clear();
+  if (context.process_stats) {
+    context.stats_at_reset = context.process_stats();
+  } else {
+    context.stats_at_reset = ProcessStats();
+  }
+  context.table.reset_counts();
+  reply.ok();
+}
+
+void run_config_rewrite(Client&, Arguments, ReplyWriter& reply) {
+  reply.error("ERR CONFIG REWRITE is not supported: a node never writes its config file");
+}
+
+// ---- features that we do not have, but that monitoring tools query ------------------------------
+
+void run_empty_array(Client&, Arguments, ReplyWriter& reply) { reply.array(0); }
+void run_reply_zero(Client&, Arguments, ReplyWriter& reply) { reply.integer(0); }
+
+// Every acknowledged write is on disk, so the time of the last save is now.
+void run_lastsave(Client& client, Arguments, ReplyWriter& reply) {
+  reply.integer(client.context().clock.wall().millis() / 1'000);
+}
+
+constexpr CommandSpec kModuleRows[] = {
+    {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.",
+     run_empty_array},
+    {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+};
+
+constexpr CommandSpec kMemoryRows[] = {
+    {"stats", 2, kAfterCommit, 0, 0, 0, "server", "4.0.0",
+     "Returns the memory usage of this node and the size of the keyspace.", start_memory_stats},
+    {"help", 2, kLoading | kStale, 0, 0, 0, "server", "4.0.0", "Lists the subcommands.", run_help},
+};
+
+constexpr CommandSpec kLatencyRows[] = {
+    {"latest", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13",
+     "Always returns an empty list. Use the metrics instead.", run_empty_array},
+    {"history", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns an empty list.",
+     run_empty_array},
+    {"histogram", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "7.0.0",
+     "Returns the latency histogram of each command.", run_latency_histogram},
+    {"reset", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.",
+     run_reply_zero},
+    {"help", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.", run_help},
+};
+
+constexpr CommandSpec kConfigRows[] = {
+    {"get", -3, kAnyTime | kAfterCommit, 0, 0, 0, "server", "2.0.0",
+     "Returns settings that match patterns.", start_config_get},
+    {"set", -4, kAnyTime, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
+    {"resetstat", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0",
+     "Resets the statistics of INFO.", run_config_resetstat},
+    {"rewrite", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.0", "Not supported.",
+     run_config_rewrite},
+    {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+};
+
+constexpr CommandSpec kCommandRows[] = {
+    {"count", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Returns the number of commands.",
+     run_command_count},
+    {"info", -2, kAnyTime, 0, 0, 0, "server", "2.8.13",
+     "Returns the arity, flags and key positions of commands.", run_command_info},
+    {"docs", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Returns the documentation of commands.",
+     run_command_docs},
+    {"list", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Lists the names of commands.",
+     run_command_list},
+    {"getkeys", -3, kAnyTime, 0, 0, 0, "server", "2.8.13", "Extracts the keys from a command.",
+     run_command_getkeys},
+    {"getkeysandflags", -3, kAnyTime, 0, 0, 0, "server", "7.0.0",
+     "Extracts the keys and their access flags from a command.", run_command_getkeysandflags},
+    {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+};
+
+constexpr CommandSpec kAdministrationCommands[] = {
+    {"info", -1, kLoading | kStale | kAfterCommit, 0, 0, 0, "server", "1.0.0",
+     "Returns server statistics.", start_info},
+    {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0",
+     "Returns the time of this node.", run_time},
+    {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
+     "Reports the role 'master', or 'slave' if this node cannot reach a majority.", run_role},
+    {"replicaof", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "5.0.0",
+     "Accepts only NO ONE, which confirms that this node is a master.", run_replicaof},
+    {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
+     "Returns how many followers are guaranteed to have every acknowledged write.", run_wait},
+    {"waitaof", 4, kNoScript, 0, 0, 0, "generic", "7.2.0",
+     "Returns how many leaders and followers are guaranteed to have synced each write to disk.",
+     run_waitaof},
+    {"lastsave", 1, kFast | kAnyTime, 0, 0, 0, "server", "1.0.0",
+     "Returns the current time, because every acknowledged write is on disk.", run_lastsave},
+    {"memory", -2, 0, 0, 0, 0, "server", "4.0.0", "A container for memory commands.", kMemoryRows},
+    {"latency", -2, kAnyTime, 0, 0, 0, "server", "2.8.13", "A container for latency commands.",
+     kLatencyRows},
+    {"debug", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "1.0.0", "Not supported.", run_debug},
+    {"config", -2, kAnyTime, 0, 0, 0, "server", "2.0.0", "A container for configuration commands.",
+     kConfigRows},
+    {"module", -2, kAnyTime, 0, 0, 0, "server", "4.0.0", "A container for module commands.",
+     kModuleRows},
+    {"command",
+     -1,
+     kLoading | kStale,
+     0,
+     0,
+     0,
+     "server",
+     "2.8.13",
+     "Returns the arity, flags and key positions of all commands.",
+     {run_command, kCommandRows}},
+};
+
+}  // namespace
+
+void read_setting(Client& client, std::string_view name,
+                  UniqueFunction<void(const Status&, std::string_view value)> done) {
+  const std::string_view words[] = {"_get", name};
+  client.run_in_groups({client.context().kv.group_of_slot(client.keyspace(), 0)}, words,
+                       [first = find_setting(name)->first, done = std::move(done)](
+                           const Status& status, std::string_view bulk) mutable {
+                         const std::string_view rest = bulk.substr(bulk.find('\n') + 1);
+                         const std::string_view value = rest.substr(0, rest.find('\r'));
+                         done(status, value.empty() ? first : value);
+                       });
+}
+
+std::span<const CommandSpec> server_specs() { return kAdministrationCommands; }
+
+}  // namespace quorate::resp

@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/commands/command_table.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "resp/commands/families.h"
+#include "verb/call.h"
+
+namespace quorate::resp {
+namespace {
+
+constexpr size_t kNameBytesMax = 32;
+
+ExecutionKind routing_of(const redis::Command& command) {
+  if (command.function == nullptr) {
+    return ExecutionKind::kContainer;
+  }
+  if ((command.flags & kStopsScript) != 0) {
+    return ExecutionKind::kStopScript;
+  }
+  if ((command.flags & kEveryGroup) != 0) {
+    return ExecutionKind::kEveryGroup;
+  }
+  if ((command.flags & kBlocking) != 0) {
+    return ExecutionKind::kBlocking;
+  }
+  // Commands that neither write nor run Lua are first tried as local reads. That includes PUBLISH,
+  // which writes nothing unless the channel has a subscriber.
+  if ((command.flags & (kWrite | kRunsLua)) == 0) {
+    return ExecutionKind::kLocalRead;
+  }
+  return ExecutionKind::kPipeline;
+}
+
+}  // namespace
+
+void write_failure(const Status& status, ReplyWriter& reply) {
+  // A kPreconditionFailed status without a Reason comes from a failed increment. Its message is
+  // already Redis's error text, so it only needs the prefix "ERR".
+  const bool has_redis_message =
+      status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
+  reply.error(has_redis_message ? "ERR " + status.message() : error_text(status));
+}
+
+void write_refusal(const Status& status, ReplyWriter& reply) { reply.error(error_text(status)); }
+
+CommandSpec spec_from(const redis::Command& command) {
+  return {command.name,      command.arity,
+          command.flags,     command.keys.first,
+          command.keys.last, command.keys.step,
+          command.group,     command.since,
+          command.summary,   DispatchSpec(routing_of(command))};
+}
+
+std::vector<std::span<const CommandSpec>> core_families() {
+  return {acl_specs(),        cluster_specs(),    connection_specs(), diagnostic_specs(),
+          kv_specs(),         prefix_specs(),     scan_specs(),       server_specs(),
+          subscriber_specs(), transaction_specs()};
+}
+
+CommandTable::CommandTable(Families families, Metrics* metrics, bool has_data_commands)
+    : metrics_(metrics) {
+  for (const std::span<const CommandSpec> family : families) {
+    for (const CommandSpec& spec : family) {
+      Entry& entry = add(spec, nullptr);
+      commands_.push_back(&entry);
+      by_name_.emplace(spec.name, &entry);
+      for (const CommandSpec& subcommand : spec.action.subcommands) {
+        entry.subcommands.push_back(&add(subcommand, &spec));
+      }
+    }
+  }
+  for (const redis::Command* const command : redis::commands()) {
+    if (has_data_commands && (command->flags & kInternal) == 0) {
+      add_data_command(*command);
+    }
+  }
+  std::sort(commands_.begin(), commands_.end(),
+            [](const Entry* left, const Entry* right) { return left->name < right->name; });
+}
+
+// Registers a command that runs in the state machine. Some commands are split: the state machine
+// runs MEMORY USAGE, but the connection runs MEMORY STATS. So if the table already has an entry of
+// this name, the entry is kept, and gains the subcommands that it lacks.
+void CommandTable::add_data_command(const redis::Command& command) {
+  Entry* entry = find(command.name);
+  if (entry == nullptr) {
+    entry = commands_.emplace_back(&add(command, nullptr));
+    by_name_.emplace(command.name, entry);
+  } else if (command.function != nullptr) {
+    entry->command = &command;
+  }
+  for (const redis::Command& subcommand : command.subcommands) {
+    const auto is_same = [&](const Entry* each) { return each->spec->name == subcommand.name; };
+    if (std::ranges::none_of(entry->subcommands, is_same)) {
+      entry->subcommands.push_back(&add(subcommand, entry->spec));
+    }
+  }
+}
+
+CommandTable::Entry& CommandTable::add(const CommandSpec& spec, const CommandSpec* parent) {
+  Entry& entry = entries_.emplace_back();
+  entry.spec = &spec;
+  entry.parent = parent;
+  if (parent == nullptr) {
+    entry.name = std::string(spec.name);
+  } else {
+    entry.name = std::string(parent->name) + "|" + std::string(spec.name);
+  }
+  entry.stats.name = entry.name;
+  return entry;
+}
+
+CommandTable::Entry& CommandTable::add(const redis::Command& command, const CommandSpec* parent) {
+  Entry& entry = add(rows_.emplace_back(spec_from(command)), parent);
+  entry.command = command.function == nullptr ? nullptr : &command;
+  return entry;
+}
+
+void CommandTable::ensure_metrics(Entry& entry) {
+  if (std::exchange(entry.has_metrics, true) || metrics_ == nullptr) {
+    return;
+  }
+  entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
+                                         "Commands of Redis clients.", {{"command", entry.name}});
+  if (entry.spec->action.routing != ExecutionKind::kImmediate) {
+    entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
+                                               "Time from the arrival of a command to its reply.",
+                                               HistogramUnit::kNanos, {{"command", entry.name}});
+  }
+}
+
+CommandTable::Entry* CommandTable::find(std::string_view name) {
+  char lowered[kNameBytesMax];
+  if (name.size() > kNameBytesMax) {
+    return nullptr;
+  }
+  std::transform(name.begin(), name.end(), lowered, lower_case_of);
+  const auto found = by_name_.find(std::string_view(lowered, name.size()));
+  if (found == by_name_.end()) {
+    return nullptr;
+  }
+  return found->second;
+}
+
+CommandTable::Entry* CommandTable::find_by_arguments(Arguments arguments) {
+  Entry* const entry = find(arguments[0]);
+  // Without a subcommand, return the command itself. Some commands are valid that way, such as
+  // COMMAND.
+  if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
+    return entry;
+  }
+  const auto found = std::find_if(
+      entry->subcommands.begin(), entry->subcommands.end(),
+      [&](const Entry* each) { return equals_ignore_case(arguments[1], each->spec->name); });
+  if (found == entry->subcommands.end()) {
+    return nullptr;
+  }
+  return *found;
+}
+
+CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error) {
+  Entry* const entry = find_by_arguments(arguments);
+  if (entry == nullptr) {
+    if (find(arguments[0]) == nullptr) {
+      error = redis::unknown_command(arguments);
+    } else {
+      error = redis::unknown_subcommand(arguments);
+    }
+    return nullptr;
+  }
+  if (entry->spec->action.routing == ExecutionKind::kContainer ||
+      !redis::has_arity(entry->spec->arity, arguments)) {
+    ++entry->rejected;
+    error = redis::wrong_arity(entry->name);
+    return nullptr;
+  }
+  return entry;
+}
+
+void CommandTable::reset_counts() {
+  for (Entry& entry : entries_) {
+    entry.calls = entry.rejected = entry.stats.failed = 0;
+  }
+}
+
+}  // namespace quorate::resp

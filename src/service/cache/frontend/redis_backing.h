@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+// RedisBacking: Redis servers as the backing store of cache regions. Keys and values are stored
+// unchanged, so other programs can use them too.
+//
+// A delayed write must not take effect after a newer access. So every access carries a fencing
+// token and runs as a Lua script, which rejects the access if it has seen a larger token for the
+// same hash slot. The largest token of each slot is stored in the keys quorate:fence:*.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <string>
+
+#include "service/cache/backing.h"
+#include "service/cache/frontend/redis_link.h"
+
+namespace quorate::server {
+
+class RedisBacking final : public service::cache::BackingStore {
+ public:
+  explicit RedisBacking(const RedisLink::Environment& environment) : environment_(environment) {}
+  ~RedisBacking() override;
+  RedisBacking(const RedisBacking&) = delete;
+  RedisBacking& operator=(const RedisBacking&) = delete;
+
+  [[nodiscard]] Status check_ready(const service::cache::Region& region) override;
+  void load(const StoreRequest& request, Loaded done) override;
+  void save(const StoreRequest& request, const Value& value, Saved done) override;
+
+ private:
+  // Returns the connection to the region's server. It is null only for an invalid address, which
+  // Regions::configure() does not accept.
+  [[nodiscard]] RedisLink* connection_for(const service::cache::Region& region);
+
+  const RedisLink::Environment environment_;
+  std::map<std::string, std::shared_ptr<RedisLink>, std::less<>> connections_;  // by address
+};
+
+}  // namespace quorate::server

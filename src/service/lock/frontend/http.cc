@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/lock/frontend/protocols.h"
+
+#include <memory>
+#include <utility>
+
+#include "http/arguments.h"
+#include "http/bind_verbs.h"
+#include "http/json_fields.h"
+#include "service/lock/frontend/http_watch.h"
+#include "service/lock/state.h"
+
+namespace quorate::http {
+
+namespace lock = service::lock;
+
+namespace {
+
+using Item = lock::Acquire::Item;
+
+struct LockRouteContext {
+  lock::Api& api;
+  const env::Clock& clock;
+  verb::AnyApi any_api;
+  std::shared_ptr<LockWatches> watches;
+};
+
+// Responds when the lock request has been granted or has failed. If the client disconnects earlier,
+// the request is cancelled.
+template <class V>
+Status run_verb(LockRouteContext& context, const V& verb, const Request& request,
+                const Responder& responder) {
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
+  const uint64_t wait_id = context.api.call(
+      verb, {.timeout = options->timeout, .caller = options->caller, .key = options->key},
+      response_callback<typename V::Answer>(responder, context.clock));
+  if (wait_id != 0) {
+    cancel_on_disconnect(context.any_api, wait_id, responder);
+  }
+  return Status::success();
+}
+
+// Acquires a single lock. The fields of the lock (name, mode, permits) are at the top level of the
+// request instead of in a "locks" array.
+Status acquire_one(LockRouteContext& context, const Request& request, const Responder& responder) {
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
+  verb::RequestFieldReader input(source);
+  lock::Acquire acquire;
+  Item::Input item;
+  input("", acquire.owner);
+  input("", item);
+  lock::Acquire::options(acquire, input);
+  RETURN_IF_ERROR(source.finish());
+  acquire.items = {item.value()};
+  return run_verb(context, acquire, request, responder);
+}
+
+// ---- POST /lock and /unlock, for clients of older lock services ---------------------------------
+
+constexpr verb::Rule kTimeoutOld = {.default_value = 10'000};
+
+Status legacy_lock(LockRouteContext& context, const Request& request, const Responder& responder) {
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
+  verb::RequestFieldReader input(source);
+  lock::Acquire acquire;
+  Item::Input item;
+  input("domain", acquire.owner.domain, lock::kDomain);
+  input("resource", item.name, lock::kLockName);
+  input("client_id", acquire.owner.owner, lock::kOwner);
+  input("mode", item.mode);
+  input("timeout", acquire.wait, kTimeoutOld);
+  input("lease", acquire.lease, lock::kLeaseIfMade);
+  RETURN_IF_ERROR(source.finish());
+  acquire.items = {item.value()};
+  return run_verb(context, acquire, request, responder);
+}
+
+Status legacy_unlock(LockRouteContext& context, const Request& request,
+                     const Responder& responder) {
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
+  verb::RequestFieldReader input(source);
+  lock::Release release;
+  input("domain", release.owner.domain, lock::kDomain);
+  input("resource", release.name, lock::kLockName);
+  input("client_id", release.owner.owner, lock::kOwner);
+  input("token", release.token, lock::Release::kToken);
+  RETURN_IF_ERROR(source.finish());
+  return run_verb(context, release, request, responder);
+}
+
+Status watch(LockRouteContext& context, const Request& request, const Responder& responder) {
+  return context.watches->watch(request, responder);
+}
+
+// ---- the route table ----------------------------------------------------------------------------
+
+constexpr ParameterDoc kName = {"name", ParameterLocation::kPath, "string",
+                                "Any bytes, percent-encoded; slashes need no encoding."};
+constexpr ParameterDoc kDomain = {"domain", ParameterLocation::kQuery, "integer",
+                                  lock::kDomain.text};
+
+constexpr ParameterDoc kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kOfWatch[] = {
+    {"name", ParameterLocation::kQuery, "string",
+     "Watches one lock, with its holders and waiters."},
+    {"prefix", ParameterLocation::kQuery, "string",
+     "Watches all locks whose names begin with this prefix."},
+    {"format", ParameterLocation::kQuery, "string",
+     "'lines' for JSON lines (default), or 'events' for server-sent events."},
+    kDomain,
+    {"Accept", ParameterLocation::kHeader, "string",
+     "text/event-stream is the same as format=events."}};
+
+constexpr std::string_view kGranted =
+    R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
+
+constexpr RouteDefinition<LockRouteContext> kRows[] = {
+    {as_blocking(
+         {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
+          "Take a lock. `mode` is exclusive (default), shared, or permits. Use permits for a "
+          "semaphore, and set `limit` to its total number of permits. If the lock is not free, the "
+          "request fails with precondition_failed. If `wait` is set, the request instead waits up "
+          "to that long for the lock, and then fails with timeout. A wait that would cause a "
+          "deadlock fails with deadlock and details.cycle. An unknown owner is created, and exists "
+          "until it releases its last lock. Closing the connection cancels the wait.",
+          kOfLock, BodyKind::kJson,
+          R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
+          RouteAccess::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
+     acquire_one},
+    {as_streaming(
+         {Method::kGet, "/v1/locks:watch", lock::State::kName.text,
+          "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
+          "server-sent events. A `lock` event has the new state of a lock that is in use. A "
+          "`free` event names a lock that is no longer in use. The `ready` event follows the "
+          "initial states. A state that lasts only briefly may be skipped.",
+          kOfWatch, BodyKind::kNone, "",
+          R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
+          R"("owner":"worker-7","token":17})"}),
+     watch},
+    {as_blocking(
+         {Method::kPost, "/lock", lock::State::kName.text,
+          "Compatibility route: acquire the lock `resource` for the owner `client_id`, waiting "
+          "up to `timeout` (default: 10s). The default lease is 30s. mode is exclusive "
+          "(default) or shared.",
+          kOfOld, BodyKind::kJson,
+          R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
+          RouteAccess::kKnown, R"({"lease":"30s"})"}),
+     legacy_lock},
+    {{Method::kPost, "/unlock", lock::State::kName.text,
+      "Compatibility route: release a lock that was taken with /lock.", kOfOld, BodyKind::kJson,
+      R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", RouteAccess::kKnown,
+      R"({"token":17})"},
+     legacy_unlock},
+};
+
+}  // namespace
+
+void bind_lock(const ServiceDependencies& dependencies, Router& router) {
+  lock::Api& api = verb::api_of<lock::State>(dependencies.services);
+  add_routes(kRows,
+             std::make_shared<LockRouteContext>(LockRouteContext{
+                 api, dependencies.clock, verb::AnyApi(api),
+                 std::make_shared<LockWatches>(api, dependencies.clock, dependencies.timer)}),
+             router);
+}
+
+}  // namespace quorate::http

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/queue/frontend/describe.h"
+
+#include "service/queue/state.h"
+#include "verb/service_info.h"
+
+namespace quorate::service {
+namespace {
+
+std::vector<IncidentCount> dead_letter_incidents(const AnyMachine& machine, Stamp now) {
+  std::vector<IncidentCount> incidents;
+  std::string after;
+  for (bool more = true; more;) {
+    const queue::Answer answer =
+        machine_cast<queue::State>(&machine)->query(queue::List{.after = after}, now);
+    const auto& page = std::get<queue::QueuePage>(answer);
+    for (const queue::QueuePage::Summary& summary : page.queues) {
+      if (summary.counts.died != 0) {
+        incidents.push_back(
+            {std::string(summary.name), summary.counts.died, "Delivered too often"});
+      }
+    }
+    more = page.more && !page.queues.empty();
+    after = more ? std::string(page.queues.back().name) : "";
+  }
+  return incidents;
+}
+
+}  // namespace
+
+ServiceInfo describe_queue() {
+  ServiceInfo info = describe<queue::State>();
+  info.console_summary = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const queue::QueueStats stats = stats_of<queue::State>(machine, now);
+    return {{{"queues", stats.queues},
+             {"ready", stats.counts.waiting},
+             {"delayed", stats.counts.delayed},
+             {"in_flight", stats.counts.in_flight},
+             {"dead", stats.counts.dead}},
+            stats.counts.died};
+  };
+  info.incidents = dead_letter_incidents;
+  // A queue that keeps producing dead letters is reported at most once a minute.
+  info.incident_text = {.kind = "dead",
+                        .singular = "1 dead message in {name}",
+                        .plural = "{count} dead messages in {name}",
+                        .report_interval = Duration::seconds(60)};
+  return info;
+}
+
+}  // namespace quorate::service
