@@ -1,4 +1,4 @@
-# Third-party libraries: a target for each name in the column "libraries" of the layer table, and
+# Third-party libraries: a target for each name that a layer may list as LIBRARIES, and
 # their precompiled headers.
 find_package(Threads REQUIRED)
 find_package(OpenSSL REQUIRED)

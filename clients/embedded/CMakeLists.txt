@@ -10,18 +10,20 @@ add_custom_command(OUTPUT lua.o VERBATIM
   COMMAND ${CMAKE_CXX_COMPILER} -r -nostdlib -o lua.o -Wl,--wrap=strcoll -Wl,--whole-archive
           -l:liblua5.1-bitop.a -l:liblua5.1.a -Wl,--no-whole-archive)
 target_sources(quorate-archive PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/lua.o)
-set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate)
+set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate
+                      ARCHIVE_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
 add_dependencies(tests quorate-archive)
 
-configure_file(${path}/quorateConfig.cmake.in package/quorateConfig.cmake @ONLY)
-configure_file(${path}/quorate.pc.in package/quorate.pc @ONLY)
-include(CMakePackageConfigHelpers)
-write_basic_package_version_file(package/quorateConfigVersion.cmake COMPATIBILITY SameMinorVersion)
 set(package ${CMAKE_BINARY_DIR}/package)
+configure_file(quorateConfig.cmake.in ${package}/quorateConfig.cmake @ONLY)
+configure_file(quorate.pc.in ${package}/quorate.pc @ONLY)
+include(CMakePackageConfigHelpers)
+write_basic_package_version_file(${package}/quorateConfigVersion.cmake
+                                 COMPATIBILITY SameMinorVersion)
 install(TARGETS quorate-archive DESTINATION lib COMPONENT embedded)
 install(FILES ${package}/quorate.pc DESTINATION lib/pkgconfig COMPONENT embedded)
 install(FILES ${package}/quorateConfig.cmake ${package}/quorateConfigVersion.cmake
         DESTINATION lib/cmake/quorate COMPONENT embedded)
-install(DIRECTORY clients/include/quorate DESTINATION include COMPONENT embedded)
-install(DIRECTORY src/base DESTINATION include/quorate/internal COMPONENT embedded
+install(DIRECTORY ../include/quorate DESTINATION include COMPONENT embedded)
+install(DIRECTORY ${CMAKE_SOURCE_DIR}/src/base DESTINATION include/quorate/internal COMPONENT embedded
         FILES_MATCHING PATTERN "*.h")

@@ -3,8 +3,8 @@
 # Link-time optimization would run the assembler later, without the folder.
 set(dist ${CMAKE_SOURCE_DIR}/web/dist)
 file(GLOB assets CONFIGURE_DEPENDS ${dist}/*)
-configure_file(${path}/assets.cc.in gen/assets.cc COPYONLY)
-set_source_files_properties(${CMAKE_BINARY_DIR}/gen/assets.cc PROPERTIES
+configure_file(assets.cc.in ${CMAKE_BINARY_DIR}/gen/assets.cc COPYONLY)
+set_source_files_properties(${CMAKE_BINARY_DIR}/gen/assets.cc TARGET_DIRECTORY http PROPERTIES
                             OBJECT_DEPENDS "${assets}" SKIP_PRECOMPILE_HEADERS ON
                             COMPILE_OPTIONS "-Wa,-I${dist};-I${dist};-fno-lto")
 target_sources(http PRIVATE ${CMAKE_BINARY_DIR}/gen/assets.cc)

@@ -1,5 +1,5 @@
 # The plans are built in, so that the binary is all that a replay needs.
-file(GLOB plans CONFIGURE_DEPENDS programs/sim/plans/*.plan)
+file(GLOB plans CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/programs/sim/plans/*.plan)
 set(rows "")
 foreach(plan IN LISTS plans)
   set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${plan})
@@ -7,7 +7,7 @@ foreach(plan IN LISTS plans)
   file(READ ${plan} text)
   string(APPEND rows "    {\"${name}\", R\"plan(${text})plan\"},\n")
 endforeach()
-file(CONFIGURE OUTPUT gen/plans.cc CONTENT [[
+file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/gen/plans.cc CONTENT [[
 // SPDX-License-Identifier: Apache-2.0
 // Made by programs/sim/world/CMakeLists.txt from programs/sim/plans/.
 #include "programs/sim/world/plan.h"

@@ -1,1 +1,0 @@
-target_compile_definitions(testing PRIVATE QUORATE_TREE="${CMAKE_SOURCE_DIR}")
