@@ -68,6 +68,8 @@ class State {
   [[nodiscard]] std::optional<CatalogObject> object(ServiceId kind, std::string_view name) const;
   // Returns all objects of a kind, in the order of their names.
   [[nodiscard]] std::vector<CatalogObject> objects(ServiceId kind) const;
+  // The id of the newest object. The objects of all kinds share one sequence of ids.
+  [[nodiscard]] uint64_t object_id_last() const { return object_id_last_; }
   [[nodiscard]] std::optional<Principal> principal(PrincipalKind kind, std::string_view name) const;
 
  private:

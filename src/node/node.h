@@ -20,6 +20,7 @@
 //      removes them.
 #pragma once
 
+#include <array>
 #include <bitset>
 #include <memory>
 #include <optional>
@@ -93,6 +94,10 @@ class Node final : public state::Proposer,
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
   }
+  [[nodiscard]] Status shortage_error(state::ServiceId service) const override {
+    const Status& error = shortage_errors_[static_cast<size_t>(service)];
+    return error.ok() ? Status(Reason::kShortOfMemory) : error;
+  }
   [[nodiscard]] bool has_memory_reserve() const override {
     return has_memory_reserve_ && short_of_disk_.none();
   }
@@ -110,6 +115,10 @@ class Node final : public state::Proposer,
   // Such a service rejects commands that would enlarge its state.
   using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
+  // Sets the result of shortage_error(). Success restores the general error.
+  void set_shortage_error(state::ServiceId service, Status error) {
+    shortage_errors_[static_cast<size_t>(service)] = std::move(error);
+  }
   void set_memory_reserve(bool has_reserve) { has_memory_reserve_ = has_reserve; }
   void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
   // Tells the peers whether this node's own memory is short.
@@ -211,6 +220,7 @@ class Node final : public state::Proposer,
   CacheProtocol& cache_protocol_;  // owned by cache_
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
+  std::array<Status, state::kServicesMax> shortage_errors_;
   bool has_memory_reserve_ = true;
   // True if the cluster's time is considered wrong, so that absolute expiry times must be rejected.
   // The value is refreshed with each heartbeat, so that a write can check it without reading a

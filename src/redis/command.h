@@ -191,6 +191,7 @@ class FormatLevel {
 // belongs to the next level.
 inline constexpr FormatLevel kLevel1{1};
 inline constexpr FormatLevel kLevel2{2};
+inline constexpr FormatLevel kLevel3{3};
 
 // The Redis version that we report. Client libraries use it to decide which commands they can send.
 // Scripts can read it, so changing it needs a new format level.

@@ -29,6 +29,7 @@ enum class SubscriptionKind : char { kChannel = 'c', kPattern = 'p', kShard = 's
 inline constexpr std::string_view kNotifySetting = "notify-keyspace-events";
 inline constexpr std::string_view kPopsSetting = "pops";
 inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
+inline constexpr std::string_view kFenceLifetimeSetting = "fence-lifetime";  // in seconds
 // Returns the value of a setting, or an empty string if it was never set.
 [[nodiscard]] std::string_view setting_of(const StoreView& view, std::string_view name);
 

@@ -147,6 +147,7 @@ struct Config {
   uint64_t snapshot_log_bytes = 0;
   uint64_t snapshot_state_percent = 0;
   uint64_t backup_log_max = 0;
+  uint64_t audit_log_max = 0;
   Duration loop_spin;
   uint64_t io_threads = 0;
   uint64_t state_memory_max = 0;  // 0: half of what the process may use

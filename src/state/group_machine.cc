@@ -442,8 +442,10 @@ Stamp GroupMachine::next_due() const {
   return next;
 }
 
-Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbeats,
+Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbeats, uint8_t level,
                                         BatchWriter& batch) const {
+  // The leader asks again at this interval until the upgrade is finalized.
+  constexpr Duration kUpgradePause = Duration::seconds(1);
   Duration pause = Duration::seconds(3'600);
   if (sessions_.next_due() <= now) {
     const std::string body = sessions_.due_command(now);
@@ -469,6 +471,8 @@ Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbea
     const ExpiryDecision step = machine->due_step(now, heartbeats);
     if (step.command.empty()) {
       pause = std::min(pause, step.pause);
+    } else if (step.level > level) {
+      pause = std::min({pause, kUpgradePause, step.pause > Duration() ? step.pause : pause});
     } else {
       batch.add(
           {.service = static_cast<ServiceId>(number), .body = step.command, .level = step.level});
@@ -484,7 +488,7 @@ void GroupMachine::add_due_commands(Stamp now, BatchWriter& batch) const {
       return Duration::nanos(INT64_MAX);
     }
   };
-  (void)add_due_commands(now, NoHeartbeats(), batch);
+  (void)add_due_commands(now, NoHeartbeats(), registry_.level(), batch);
 }
 
 void GroupMachine::subjects(ServiceId service, std::string_view query,

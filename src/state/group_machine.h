@@ -132,9 +132,12 @@ class GroupMachine {
   // After that time, the leader calls add_due_commands(), which appends expiry commands to `batch`
   // for the leader to propose. Several calls may be needed. Client heartbeats renew leases without
   // a log entry, so the leader passes them in `heartbeats`. If they leave nothing to expire, the
-  // result says how long the next call can wait, unless the state changes.
+  // result says how long the next call can wait, unless the state changes. A command that needs a
+  // format level above `level`, the cluster's active one, is left out and does not delay the
+  // others.
   [[nodiscard]] Stamp next_due() const;
-  Duration add_due_commands(Stamp now, const HeartbeatView& heartbeats, BatchWriter& batch) const;
+  Duration add_due_commands(Stamp now, const HeartbeatView& heartbeats, uint8_t level,
+                            BatchWriter& batch) const;
   // Like the overload above, but assumes that the leader has received no client heartbeats.
   void add_due_commands(Stamp now, BatchWriter& batch) const;
   // These forward to the functions of the same name in AnyMachine (machine.h).

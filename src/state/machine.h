@@ -179,8 +179,10 @@ inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 // leader to propose, or a time to wait.
 struct ExpiryDecision {
   std::string command = {};  // the command to propose; empty if there is none yet
-  Duration pause = {};       // if there is none: how long to wait, unless the state changes
-  uint8_t level = 0;         // the format level of the command
+  // If there is no command, or its level is not active yet: how long to wait, unless the state
+  // changes.
+  Duration pause = {};
+  uint8_t level = 0;  // the format level of the command
 };
 
 // Produces a snapshot of the state as it was at freeze(), piece by piece, while the machine keeps

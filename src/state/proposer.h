@@ -134,6 +134,10 @@ class Proposer {
   // True while the node is short of memory, and must reject commands that may enlarge this
   // service's state.
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
+  // The error for such a command. Its message names the cause if the node knows it.
+  [[nodiscard]] virtual Status shortage_error(ServiceId) const {
+    return Status(Reason::kShortOfMemory);
+  }
   // A node may exceed its memory limit by a reserve, for commands such as LMOVE that add a little
   // data but are needed to drain queues. Returns true if some of that reserve is left.
   [[nodiscard]] virtual bool has_memory_reserve() const { return false; }

@@ -11,6 +11,7 @@
 //   failure = code u8, optional reason u8, message bytes, optional payload of the service
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <functional>
 #include <memory>
@@ -224,13 +225,13 @@ class MachineAdapter final : public AnyMachine {
   }
   [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const override {
     ExpiryDecision step;
-    if constexpr (HasLeases<M>) {
+    if constexpr (requires { machine_.due_step(now, heartbeats); }) {
       step = machine_.due_step(now, heartbeats);
     } else {
       step.command = machine_.due_command(now);
     }
     if constexpr (requires { M::level_of(std::string_view()); }) {
-      step.level = step.command.empty() ? 0 : M::level_of(step.command);
+      step.level = step.command.empty() ? 0 : std::max(step.level, M::level_of(step.command));
     }
     return step;
   }

@@ -25,7 +25,7 @@ Status ApiBase::admit_options(const CallOptions& options, bool can_be_fenced, bo
     RETURN_IF_ERROR(check(options.fence));
   }
   if (may_grow && proposer_.is_short_of_memory(service_)) {
-    return Status(Reason::kShortOfMemory);
+    return proposer_.shortage_error(service_);
   }
   return Status::success();
 }

@@ -9,10 +9,9 @@
 namespace quorate::verb {
 namespace {
 
-// A group stores each lock's largest fencing token with a TTL of kFenceKept. A write extends that
-// TTL only if it would grow by at least this much. So most writes need not update the token's
-// record.
-constexpr Duration kEndStep = kFenceKept / 8;
+// The end of a fence moves in steps of 1/kEndSteps of its lifetime. So most writes need not update
+// the fence's record.
+constexpr int64_t kEndSteps = 8;
 
 std::string printable_lock_name(std::string_view lock) {
   constexpr size_t kShownBytes = 128;
@@ -54,7 +53,9 @@ FenceWatermark watermark_of(std::string_view record) {
   return watermark;
 }
 
-Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& previous, Stamp at) {
+Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& previous,
+                                   const ApplyContext& context, Duration lifetime) {
+  const Stamp at = context.at;
   const bool is_live = !previous.largest.none() && previous.end > at;
   if (is_live && fence.token < previous.largest && !MUTANT(fences_are_ignored)) {
     return Status(Code::kPreconditionFailed,
@@ -63,11 +64,32 @@ Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& pre
                       std::to_string(previous.largest.value()) +
                       ", which a later holder has already used");
   }
-  const Stamp end = at + kFenceKept;
-  if (is_live && fence.token == previous.largest && end - previous.end < kEndStep) {
+  const Stamp end = at + lifetime;
+  if (is_live && fence.token == previous.largest && end - previous.end < lifetime / kEndSteps) {
     return previous;
   }
   return FenceWatermark{fence.token, is_live ? std::max(previous.end, end) : end};
+}
+
+// The key is stored twice: in the table, and in the queue of deadlines.
+void FenceTotals::count_record(std::string_view table_key, int64_t sign) {
+  constexpr uint64_t kOverheadBytes = 72;
+  count += static_cast<uint64_t>(sign);
+  bytes += static_cast<uint64_t>(sign) * (2 * table_key.size() + kOverheadBytes);
+}
+
+Status FenceTotals::shortage_error(uint64_t used_bytes, std::string_view setting) const {
+  constexpr uint64_t kLargePart = 4;
+  const Status error(Reason::kShortOfMemory);
+  if (count == 0 || bytes < used_bytes / kLargePart) {
+    return error;
+  }
+  return error.with_message(
+      "a node is short of memory, and " + std::to_string(count) + " fences use " +
+      std::to_string(bytes / 1024) +
+      " KiB of it; a fence stays until its lifetime ends, so raise maxmemory, and "
+      "shorten the lifetime of new fences with " +
+      std::string(setting));
 }
 
 }  // namespace quorate::verb

@@ -26,6 +26,7 @@
 #include "base/limits.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "state/machine.h"
 #include "verb/rules.h"
 
 namespace quorate::verb {
@@ -62,10 +63,14 @@ struct Fence {
   bool operator==(const Fence&) const = default;
 };
 
-// How long a group remembers a lock's largest fencing token after its last use. This must be longer
-// than any pause of a client, because a stale write is no longer rejected once the token is
-// forgotten.
+// The default lifetime of a fence: how long a group remembers a lock's largest fencing token after
+// its last use. A lifetime must be longer than any pause of a client, because a stale write is no
+// longer rejected once the token is forgotten.
 inline constexpr Duration kFenceKept = Duration::seconds(int64_t{7} * 24 * 3'600);
+// The range of the settings for that lifetime, and the format level that has introduced them.
+inline constexpr Duration kFenceLifetimeMin = Duration::seconds(1);
+inline constexpr Duration kFenceLifetimeMax = Duration::seconds(int64_t{3'650} * 24 * 3'600);
+inline constexpr uint8_t kFenceLifetimeLevel = 3;
 
 // The largest fencing token that a group has seen for one lock. It expires at `end`, so
 // that locks that are no longer used take no space.
@@ -86,8 +91,22 @@ struct FenceWatermark {
 // Checks a write's fencing token against `previous`, the record of the largest token seen so far.
 // Fails with kPreconditionFailed if `previous` has a larger token and has not expired. Otherwise
 // returns the updated record, which often equals `previous`. If there is no record yet, pass one
-// with token zero.
+// with token zero. The result never ends earlier than `before`, even if `lifetime` has been
+// lowered.
 [[nodiscard]] Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& previous,
-                                                 Stamp at);
+                                                 const ApplyContext& context, Duration lifetime);
+
+// The number of fences that one or more state machines remember, and an estimate of their memory.
+struct FenceTotals {
+  uint64_t count = 0;
+  uint64_t bytes = 0;
+
+  // Counts a record that is added (`sign` is 1) or removed (-1).
+  void count_record(std::string_view table_key, int64_t sign);
+  // Returns the error for a write that is refused for lack of memory. If the fences are a large
+  // part of `used_bytes`, the error names them and `setting`, which determines their lifetime.
+  [[nodiscard]] Status shortage_error(uint64_t used_bytes, std::string_view setting) const;
+  bool operator==(const FenceTotals&) const = default;
+};
 
 }  // namespace quorate::verb

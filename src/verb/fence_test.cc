@@ -40,7 +40,8 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
        {Token(8), kNow + kWeek * 2}},
   };
   for (const auto& row : kRows) {
-    const Result<FenceWatermark> after = check_fence(with(row.token), row.before, kNow);
+    const Result<FenceWatermark> after =
+        check_fence(with(row.token), row.before, {kNow, {}}, kWeek);
     ASSERT_EQ(after.ok(), row.passes) << row.what;
     if (row.passes) {
       EXPECT_EQ(*after, row.after) << row.what;
@@ -51,7 +52,7 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
 }
 
 TEST(fence, the_error_names_both_tokens) {
-  const Status refusal = check_fence(with(6), {Token(7), kNow + kWeek}, kNow).status();
+  const Status refusal = check_fence(with(6), {Token(7), kNow + kWeek}, {kNow, {}}, kWeek).status();
   EXPECT_EQ(refusal.message(),
             "fenced off: the token 6 of the lock 'report' is older than 7, which a later holder "
             "has already used");

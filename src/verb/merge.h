@@ -46,4 +46,12 @@ void add_up(const Counts& counts, Counts& sum) {
   Counts::fields(sum, add);
 }
 
+// Reverses add_up().
+template <class Counts>
+void subtract(Counts counts, Counts& sum) {
+  const auto negate = [](std::string_view, uint64_t& number, const Rule&) { number = 0 - number; };
+  Counts::fields(counts, negate);
+  add_up(counts, sum);
+}
+
 }  // namespace quorate::verb

@@ -19,6 +19,7 @@
 #include "state/registry.h"
 #include "state/spill_disk.h"
 #include "verb/any_api.h"
+#include "verb/fence.h"
 #include "verb/polled.h"
 
 namespace quorate::verb {
@@ -99,6 +100,10 @@ struct ServiceInfo {
   std::vector<IncidentCount> (*incidents)(const AnyMachine& machine, Stamp now) =
       [](const AnyMachine&, Stamp) { return std::vector<IncidentCount>(); };
   IncidentTemplates incident_text = {};
+  // Returns the fences that a state machine remembers; null if the service stores none.
+  // `fence_setting` tells an operator how to set their lifetime.
+  FenceTotals (*fences)(const AnyMachine& machine) = nullptr;
+  std::string_view fence_setting = {};
 };
 
 // These templates fill in the parts of a ServiceInfo that follow from a state machine and its

@@ -56,12 +56,6 @@ struct WriteOptions {
   bool is_internal = false;  // see state::Command::is_internal
 };
 
-// A write-back cache uses fencing tokens so that a keyspace rejects late writes of a former leader.
-// This lock domain is reserved for those tokens. A write may use this domain only together with
-// WriteOptions::routing. Only the cache service sets that field, so clients cannot forge such a
-// token.
-inline constexpr DomainId kCacheFences{UINT32_MAX};
-
 struct ReadOptions {
   ReadMode mode = {};
   Duration timeout = Duration::seconds(10);
@@ -311,7 +305,8 @@ class Api {
     if (proposer_.is_short_of_memory(ServiceId::kKv) &&
         ((may_grow(command) && !reduces_size(group, checked)) ||
          (!proposer_.has_memory_reserve() && (uses_reserve(command) || !options.fence.none())))) {
-      return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), AnswerOrigin{});
+      return done(Result<typename V::Answer>(proposer_.shortage_error(ServiceId::kKv)),
+                  AnswerOrigin{});
     }
     if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
       // An absolute expiry time needs an accurate clock. The error must be retryable. The clock

@@ -307,13 +307,14 @@ bool compare_holds(const KeyStore& keys, const Compare& compare, KeyspaceId keys
 
 // ---- fences -------------------------------------------------------------------------------------
 
-Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence, Stamp at) {
+Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence,
+                              const ApplyContext& context) {
   RETURN_IF_ERROR(keys.keyspaces().check_not_dropped(keyspace));
   const std::string key = fence_watermark_key(keyspace, fence);
   const Table::LookupHint hint = keys.table().locate(key);
   const FenceWatermark before =
       hint.found() ? watermark_of(keys.table().record(hint)) : FenceWatermark{};
-  const Result<FenceWatermark> after = check_fence(fence, before, at);
+  const Result<FenceWatermark> after = check_fence(fence, before, context, kFenceKept);
   RETURN_IF_ERROR(after);
   if (*after == before) {
     return Status::success();

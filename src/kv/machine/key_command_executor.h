@@ -58,7 +58,7 @@ class KeyCommandExecutor {
                                  Stamp at);
 // Records a fencing token. Fails if a larger token of the same lock was recorded before.
 [[nodiscard]] Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence,
-                                            Stamp at);
+                                            const ApplyContext& context);
 [[nodiscard]] Answer take_tokens(KeyStore& keys, const RateLimit& command, Stamp at);
 
 }  // namespace quorate::kv

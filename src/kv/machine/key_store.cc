@@ -446,7 +446,7 @@ void KeyStore::put_expiring(const Table::LookupHint& hint, std::string_view reco
                             Stamp after) {
   update_deadline(expiry_queue_, hint.key(), before, after);
   if (!hint.found()) {
-    count_if_bucket(hint.key(), 1);
+    count_expiring_record(hint.key(), 1);
   }
   table_.put(hint, {record, {}});
 }
@@ -463,13 +463,15 @@ void KeyStore::erase(std::string_view table_key, Change::Kind kind) {
   ASSERT(hint.found());
   update_deadline(expiry_queue_, table_key, queue_time_of(table_key, table_.record(hint)),
                   Stamp::never());
-  count_if_bucket(table_key, -1);
+  count_expiring_record(table_key, -1);
   table_.erase(hint);
 }
 
-void KeyStore::count_if_bucket(std::string_view table_key, int64_t sign) {
-  if (parts_of(table_key).kind == RecordKind::kBucket) {
+void KeyStore::count_expiring_record(std::string_view table_key, int64_t sign) {
+  if (const TableKeyParts parts = parts_of(table_key); parts.kind == RecordKind::kBucket) {
     keyspaces_.count_bucket(table_key, sign);
+  } else if (is_fence_watermark(parts)) {
+    keyspaces_.count_fence(table_key, sign);
   }
 }
 
@@ -491,7 +493,7 @@ bool KeyStore::expire_first() {
   }
   expiry_queue_.remove_first();
   change_cost_.charge_erase(key.size(), 0);
-  count_if_bucket(key, -1);
+  count_expiring_record(key, -1);
   const bool existed = table_.erase(key);
   ASSERT(existed);
   return true;
@@ -529,6 +531,7 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
     }
     update_expiry_queue(expiry_queue_,
                         MUTANT(fences_forgotten_in_snapshot) ? Stamp() : watermark.end);
+    keyspaces_.count_fence(key, sign);
     return true;
   }
   if (parts.kind == RecordKind::kSpace) {

@@ -222,7 +222,7 @@ class KeyStore {
   void patch_header(KeyHandle& handle, const KeyHeader& header);
   [[nodiscard]] bool try_compress(KeyspaceId keyspace, std::string_view value);
   [[nodiscard]] bool plan_index_updates(KeyHandle& handle, std::string_view value);
-  void count_if_bucket(std::string_view table_key, int64_t sign);
+  void count_expiring_record(std::string_view table_key, int64_t sign);
   void check_field_ttls(std::string_view table_key, const KeyRecord& record) const;
 
   Table& table_;

@@ -50,6 +50,10 @@ Status group_full_error() {
 void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& delta) {
   KeyspaceState& state = keyspaces_[keyspace];
   state.used.add(delta);
+  total_.add(delta);
+  if (!eviction_.policies().empty()) {
+    evictable_bytes_ += evictable_part(parent_keyspace(keyspace), delta);
+  }
   if (state.used.keys == 0) {
     ASSERT(state.used == UsageDelta());
     if (!state.has_record) {
@@ -113,6 +117,9 @@ void KeyspaceTable::clear() {
   keyspaces_.clear();
   bucket_bytes_.clear();
   has_any_quota_ = false;
+  total_ = {};
+  fences_ = {};
+  evictable_bytes_ = 0;
 }
 
 const KeyspaceRecord& KeyspaceTable::record(KeyspaceId keyspace) const {
@@ -198,32 +205,35 @@ bool KeyspaceTable::is_over_quota(KeyspaceId keyspace, const UsageDelta& used) c
          (quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max);
 }
 
-uint64_t KeyspaceTable::evictable_bytes(KeyspaceId parent) const {
+// The result for a negative `used` wraps around, and so lowers the sum to which it is added.
+uint64_t KeyspaceTable::evictable_part(KeyspaceId parent, const UsageDelta& used) const {
   const auto policy = eviction_.policies().find(parent);
   if (policy == eviction_.policies().end()) {
     return 0;
   }
-  const UsageDelta used = quota_usage(parent);
   if (policy->second.starts_with("volatile")) {
     return nominal_size(used.expiring, used.expiring_bytes);
   }
   return nominal_size(used.keys, used.bytes - used.saved_bytes);
 }
 
+uint64_t KeyspaceTable::evictable_bytes(KeyspaceId parent) const {
+  return evictable_part(parent, quota_usage(parent));
+}
+
 uint64_t KeyspaceTable::evictable_bytes() const {
-  uint64_t bytes = 0;
-  for (const auto& [parent, policy] : eviction_.policies()) {
-    bytes += evictable_bytes(parent);
+  if (evictable_as_of_ != eviction_.policy_changes()) {
+    evictable_as_of_ = eviction_.policy_changes();
+    evictable_bytes_ = 0;
+    for (const auto& [parent, policy] : eviction_.policies()) {
+      evictable_bytes_ += evictable_bytes(parent);
+    }
   }
-  return bytes;
+  return evictable_bytes_;
 }
 
 uint64_t KeyspaceTable::key_bytes() const {
-  uint64_t bytes = 0;
-  for (const auto& [keyspace, state] : keyspaces_) {
-    bytes += nominal_size(state.used.keys, state.used.bytes - state.used.saved_bytes);
-  }
-  return bytes;
+  return nominal_size(total_.keys, total_.bytes - total_.saved_bytes);
 }
 
 KeyspaceUsage KeyspaceTable::usage(KeyspaceId keyspace) const {
@@ -237,13 +247,7 @@ KeyspaceUsage KeyspaceTable::usage(KeyspaceId keyspace) const {
   return usage;
 }
 
-KeyspaceUsage KeyspaceTable::usage() const {
-  UsageDelta sum;
-  for (const auto& [keyspace, state] : keyspaces_) {
-    sum.add(state.used);
-  }
-  return usage_of(sum);
-}
+KeyspaceUsage KeyspaceTable::usage() const { return usage_of(total_); }
 
 void KeyspaceTable::prefetch() const {
   if (!keyspaces_.empty()) {
@@ -254,21 +258,28 @@ void KeyspaceTable::prefetch() const {
 void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted) const {
   ASSERT(recounted.size() == keyspaces_.size());
   bool found_quota = false;
+  UsageDelta total;
+  uint64_t evictable = 0;
   for (const auto& [keyspace, state] : keyspaces_) {
+    total.add(state.used);
+    evictable += evictable_part(parent_keyspace(keyspace), state.used);
     ASSERT(state.used == recounted.at(keyspace));
     ASSERT(state.has_record == table_.find(keyspace_record_key(keyspace).view()).has_value());
     ASSERT(record(keyspace).drop_state != KeyspaceRecord::DropState::kRemoved ||
            state.used.keys == 0);
     found_quota = found_quota || defines_quota(state.record);
   }
-  ASSERT(found_quota == has_any_quota_);
+  ASSERT(found_quota == has_any_quota_ && total == total_ && evictable == evictable_bytes());
+  FenceTotals fences;
   std::map<KeyspaceId, uint64_t> bucket_bytes;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     if (const TableKeyParts parts = parts_of(at.key()); parts.kind == RecordKind::kBucket) {
       bucket_bytes[parent_keyspace(parts.keyspace)] += bucket_size(at.key());
+    } else if (is_fence_watermark(parts)) {
+      fences.count_record(at.key(), 1);
     }
   }
-  ASSERT(bucket_bytes == bucket_bytes_);
+  ASSERT(bucket_bytes == bucket_bytes_ && fences == fences_);
 }
 
 }  // namespace quorate::kv

@@ -17,6 +17,7 @@
 #include "kv/machine/record.h"
 #include "kv/machine/redis_rows.h"
 #include "state/table.h"
+#include "verb/fence.h"
 
 namespace quorate::kv {
 
@@ -48,6 +49,9 @@ class KeyspaceTable {
   void count(KeyspaceId keyspace, const UsageDelta& delta);
   // Counts the bucket of a rate limit that is added (`sign` is 1) or removed (-1).
   void count_bucket(std::string_view table_key, int64_t sign);
+  void count_fence(std::string_view table_key, int64_t sign) {
+    fences_.count_record(table_key, sign);
+  }
   void put(KeyspaceId keyspace, const KeyspaceRecord& record);
   // Loads a record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
@@ -91,6 +95,7 @@ class KeyspaceTable {
   [[nodiscard]] KeyspaceUsage usage(KeyspaceId keyspace) const;
   // Returns the total usage of all keyspaces.
   [[nodiscard]] KeyspaceUsage usage() const;
+  [[nodiscard]] const FenceTotals& fences() const { return fences_; }
   void prefetch() const;
   // Checks the tracked usage against `recounted`. The caller computes `recounted` from the table,
   // for every keyspace that has keys or stored settings.
@@ -104,12 +109,20 @@ class KeyspaceTable {
   };
 
   void set_record(KeyspaceId keyspace, const KeyspaceRecord& record);
+  // Returns the part of `used` that the eviction policy of the keyspace `parent` may remove.
+  [[nodiscard]] uint64_t evictable_part(KeyspaceId parent, const UsageDelta& used) const;
 
   Table& table_;
   const EvictionState& eviction_;
   std::map<KeyspaceId, KeyspaceState> keyspaces_;
   std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
   bool has_any_quota_ = false;
+  // The sums over all keyspaces. A node polls them, so they must not need a walk.
+  UsageDelta total_;
+  FenceTotals fences_;
+  // evictable_bytes_ is valid only while EvictionState::policy_changes() equals evictable_as_of_.
+  mutable uint64_t evictable_bytes_ = 0;
+  mutable uint64_t evictable_as_of_ = 0;
 };
 
 }  // namespace quorate::kv

@@ -313,6 +313,7 @@ void RedisRows::store_goal(const std::optional<EvictionState::TargetSize>& goal)
 
 void EvictionState::add_policy(KeyspaceId keyspace, std::string_view policy) {
   policies_.emplace(keyspace, policy);
+  ++policy_changes_;
   used_at_.resize(kUseSlots);
   if (policy.ends_with("lfu")) {
     counts_.resize(kUseSlots);
@@ -356,6 +357,9 @@ size_t EvictionState::slot_of(std::string_view table_key) const {
   return hash64(table_key) % used_at_.size();
 }
 
-void EvictionState::remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
+void EvictionState::remove_policy(KeyspaceId keyspace) {
+  policies_.erase(keyspace);
+  ++policy_changes_;
+}
 
 }  // namespace quorate::kv

@@ -57,6 +57,7 @@ class EvictionState {
   void remove_policy(KeyspaceId keyspace);
   void clear() {
     policies_.clear();
+    ++policy_changes_;
     goal_.reset();
   }
   // Records a read or write of a key, for LRU and LFU. These statistics are local to this replica.
@@ -67,6 +68,8 @@ class EvictionState {
   }
 
   [[nodiscard]] const std::map<KeyspaceId, std::string>& policies() const { return policies_; }
+  // A counter that grows whenever policies() changes.
+  [[nodiscard]] uint64_t policy_changes() const { return policy_changes_; }
   [[nodiscard]] const std::optional<TargetSize>& goal() const { return goal_; }
   // True if the eviction policy allows evicting from the keyspace. `expiring` is the number of its
   // keys that have a TTL.
@@ -94,6 +97,7 @@ class EvictionState {
   }
 
   std::map<KeyspaceId, std::string> policies_;  // only has the keyspaces that evict keys
+  uint64_t policy_changes_ = 0;
   // The last access times of keys, indexed by a hash of the key. Keys that collide share one entry.
   // The vector is empty until an eviction policy is set.
   mutable std::vector<uint32_t> used_at_;

@@ -62,7 +62,7 @@ Answer State::run(const V& command, const ApplyContext& context) {
     // Record the fencing token before the command runs. The token proves that this client is the
     // newest holder of the lock, so older tokens must be rejected even if the command fails.
     const KeyspaceId keyspace = std::visit([](const auto& op) { return op.keyspace; }, command.op);
-    RETURN_IF_ERROR(check_and_record_fence(keys_, keyspace, command.fence, context.at));
+    RETURN_IF_ERROR(check_and_record_fence(keys_, keyspace, command.fence, context));
     return std::visit([&](const auto& op) { return run(op, context); }, command.op);
   } else if constexpr (std::is_same_v<V, RateLimit>) {
     return take_tokens(keys_, command, context.at);

@@ -119,6 +119,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   }
   // The number of keys and bytes in all keyspaces.
   [[nodiscard]] KeyspaceUsage usage() const { return keyspaces_.usage(); }
+  [[nodiscard]] const FenceTotals& fences() const { return keyspaces_.fences(); }
   // True if the keyspace was dropped and its last key is gone.
   [[nodiscard]] bool is_dropped(KeyspaceId keyspace) const { return queries_.is_dropped(keyspace); }
 

@@ -28,6 +28,15 @@
 
 namespace quorate::kv {
 
+// A write-back cache uses fencing tokens so that a keyspace rejects late writes of a former leader.
+// This lock domain is reserved for those tokens. A write may use this domain only together with
+// WriteOptions::routing (api.h). Only the cache service sets that field, so clients cannot forge
+// such a token.
+inline constexpr DomainId kCacheFences{UINT32_MAX};
+
+// The advice in an error about fences that fill the memory.
+inline constexpr std::string_view kFenceSettingAdvice = "CONFIG SET fence-lifetime";
+
 // A command guarded by a fencing token (fence.h). It fails with precondition_failed if a later
 // holder of the lock has written to this keyspace in this group. If the token passes this check, it
 // is recorded even if the inner command fails. Older tokens are rejected from then on.

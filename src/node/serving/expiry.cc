@@ -10,10 +10,6 @@
 namespace quorate::node {
 namespace {
 
-// During a rolling upgrade, an expiry command may need a data format that the cluster has not
-// enabled yet. The leader then retries at this interval until the upgrade is finalized.
-constexpr Duration kUpgradePause = Duration::seconds(1);
-
 class HeartbeatViewAtTime final : public state::HeartbeatView {
  public:
   HeartbeatViewAtTime(const state::LeaseHeartbeats& leases, Instant at)
@@ -42,10 +38,8 @@ void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
   ASSERT(index_.none() && command_.empty(), "only one expiry command may be in flight");
   state::BatchWriter batch;
   const Duration pause =
-      state_.machine().add_due_commands(time, HeartbeatViewAtTime(leases_, now), batch);
-  if (batch.level() > level) {  // the upgrade has not been finalized
-    next_check_at_ = now + kUpgradePause;
-  } else if (batch.empty()) {
+      state_.machine().add_due_commands(time, HeartbeatViewAtTime(leases_, now), level, batch);
+  if (batch.empty()) {
     next_check_at_ = now + pause;
   } else {
     command_ = Buffer::adopt(batch.build());

@@ -435,7 +435,7 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
   // delete keys, so those are checked later, when their effect is known.
   if (redis::may_grow(command) && (command.flags & (kSpeculative | kPut)) == 0 &&
       context_.is_short_of_memory()) {
-    return error_text(Status(Reason::kShortOfMemory));
+    return error_text(context_.kv.proposer().shortage_error(state::ServiceId::kKv));
   }
   return {};
 }

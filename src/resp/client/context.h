@@ -38,6 +38,8 @@ struct ProcessStats {
   uint64_t expired_keys = 0;
   uint64_t state_bytes_peak = 0;
   uint64_t system_bytes = 0;  // the memory of the machine or control group
+  uint64_t fences = 0;
+  uint64_t fence_bytes = 0;  // part of state_bytes
 };
 
 // Changes the memory limit of all nodes. With zero, each node returns to its configured limit.

@@ -113,6 +113,9 @@ class CachingProposer final : public Proposer {
   [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
     return cluster_.is_short_of_memory(service);
   }
+  [[nodiscard]] Status shortage_error(ServiceId service) const override {
+    return cluster_.shortage_error(service);
+  }
   [[nodiscard]] LocalReadView read_here(GroupId group, ServiceId service, ReadMode mode) override {
     return cluster_.read_here(group, service, mode);
   }

@@ -900,7 +900,7 @@ Status State::check_and_advance_fence(const Queue& queue, const Fence& fence, St
   const std::string key = key_of(RecordKind::kMark, queue.record.number, watermark_name(fence));
   const auto record = table_.find(key);
   const FenceWatermark before = record.has_value() ? watermark_of(*record) : FenceWatermark{};
-  const Result<FenceWatermark> after = check_fence(fence, before, now);
+  const Result<FenceWatermark> after = check_fence(fence, before, {now, {}}, kFenceKept);
   RETURN_IF_ERROR(after);
   if (*after != before) {
     if (record.has_value()) {

@@ -64,7 +64,7 @@ class LockGroup final : public state::NotifyingProposer {
     now = now + time;
     state::BatchWriter batch;
     heard_.now = now;
-    static_cast<void>(machines_.of(kGroup).add_due_commands(now, heard_, batch));
+    static_cast<void>(machines_.of(kGroup).add_due_commands(now, heard_, active_level(), batch));
     if (!batch.empty()) {
       EXPECT_TRUE(machines_.apply(kGroup, batch, now).status.ok());
     }
