@@ -47,8 +47,8 @@ Result<std::unique_ptr<Client>> Client::connect(const ClientOptions& options) {
 
 std::vector<std::string> Client::nodes() const {
   std::vector<std::string> nodes;
-  for (const wire::Address& address : core_->nodes()) {
-    nodes.push_back(wire::to_text(address));
+  for (const Address& address : core_->nodes()) {
+    nodes.push_back(address.text());
   }
   return nodes;
 }

@@ -254,7 +254,7 @@ size_t ClientCore::node_for(const Request& request) {
 std::shared_ptr<NodeConnection> ClientCore::connect_to(size_t node,
                                                        const NodeConnection::Settings& settings) {
   const auto& [host, port] = router_.nodes()[node];
-  return std::make_shared<NodeConnection>(loop_, host, port, settings, *this);
+  return std::make_shared<NodeConnection>(loop_, host, std::to_string(port), settings, *this);
 }
 
 void ClientCore::send(const RequestRef& request) {

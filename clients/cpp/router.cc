@@ -25,29 +25,6 @@ bool is_range(const Reply& range) {
 
 }  // namespace
 
-std::optional<Address> parse_address(std::string_view text) {
-  const size_t colon = text.rfind(':');
-  if (colon == std::string_view::npos || colon == 0 || colon + 1 == text.size()) {
-    return std::nullopt;
-  }
-  std::string_view host = text.substr(0, colon);
-  const std::string_view port = text.substr(colon + 1);
-  if (host.front() == '[' && host.back() == ']') {
-    host = host.substr(1, host.size() - 2);
-  }
-  const bool is_number =
-      std::all_of(port.begin(), port.end(), [](char c) { return c >= '0' && c <= '9'; });
-  if (host.empty() || !is_number || port.size() > 5) {
-    return std::nullopt;
-  }
-  return Address{host, port};
-}
-
-std::string to_text(const Address& address) {
-  const auto& [host, port] = address;
-  return (host.find(':') == std::string::npos ? host : "[" + host + "]") + ":" + port;
-}
-
 size_t Router::index_of(const Address& node) {
   const auto found = std::find(nodes_.begin(), nodes_.end(), node);
   const size_t number = static_cast<size_t>(found - nodes_.begin());
@@ -74,7 +51,8 @@ bool Router::update_slots(const Reply& slots, int first_slot) {
       if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {
         continue;  // no usable address, or too many nodes
       }
-      const size_t number = index_of({node.items[0].text, std::to_string(node.items[1].integer)});
+      const size_t number =
+          index_of({node.items[0].text, static_cast<uint16_t>(node.items[1].integer)});
       for (int64_t slot = range.items[0].integer; at == 2 && slot <= range.items[1].integer;
            ++slot) {
         leaders_[static_cast<size_t>(first_slot + slot)] = static_cast<uint16_t>(number);

@@ -10,15 +10,10 @@
 #include <vector>
 
 #include "base/hash.h"
+#include "base/parse.h"
 #include "clients/cpp/reply.h"
 
 namespace quorate::wire {
-
-using Address = std::pair<std::string, std::string>;  // host and port
-
-// Parses "host:port" or "[host]:port". Returns nothing if the text has another form.
-[[nodiscard]] std::optional<Address> parse_address(std::string_view text);
-[[nodiscard]] std::string to_text(const Address& address);
 
 // Queues are spread over all groups, whereas a keyspace may have fewer partitions. So queues have
 // their own slot map, and the router numbers its slots after those of the keys.

@@ -6,7 +6,7 @@
 namespace quorate::wire {
 namespace {
 
-const std::vector<Address> kSeeds = {{"a", "1"}, {"b", "2"}};
+const std::vector<Address> kSeeds = {{"a", 1}, {"b", 2}};
 
 Reply integer(int64_t number) {
   Reply reply;
@@ -103,16 +103,6 @@ TEST(wire_router, a_malformed_slot_map_is_ignored) {
     Router router(kSeeds);
     EXPECT_FALSE(router.update_slots(row));
     EXPECT_EQ(router.nodes(), kSeeds);
-  }
-}
-
-TEST(wire_router, node_addresses_are_parsed) {
-  EXPECT_EQ(parse_address("a.example:7001"), (Address{"a.example", "7001"}));
-  EXPECT_EQ(parse_address("[::1]:7001"), (Address{"::1", "7001"}));
-  EXPECT_EQ(to_text({"a.example", "7001"}), "a.example:7001");
-  EXPECT_EQ(to_text({"::1", "7001"}), "[::1]:7001");
-  for (const char* const wrong : {"", ":", "a", "a:", ":1", "a:b", "[]:1", "a:123456"}) {
-    EXPECT_EQ(parse_address(wrong), std::nullopt) << wrong;
   }
 }
 

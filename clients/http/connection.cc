@@ -17,6 +17,7 @@
 #include <chrono>
 
 #include "base/limits.h"
+#include "base/parse.h"
 #include "base/text.h"
 #include "clients/http/tls.h"
 
@@ -29,16 +30,6 @@ namespace http = beast::http;
 using asio::ip::tcp;
 
 using Error = boost::system::error_code;
-
-// Returns the host of "host:port". It removes the brackets of an IPv6 address, which the resolver
-// does not accept: "[::1]:8001" gives "::1".
-std::string host_of(const std::string& node) {
-  const std::string host = node.substr(0, node.rfind(':'));
-  if (host.size() > 2 && host.front() == '[' && host.back() == ']') {
-    return host.substr(1, host.size() - 2);
-  }
-  return host;
-}
 
 // The value of the Authorization header; empty for none.
 std::string authorization_header(const Options& options) {
@@ -200,13 +191,13 @@ class SocketConnection : public Connection {
   using Parser = http::response_parser<http::string_body>;
 
   Error open(std::chrono::steady_clock::time_point deadline) {
-    const size_t colon = node_.rfind(':');
+    const std::optional<Address> address = parse_address(node_);
     Error error = asio::error::invalid_argument;
-    if (colon == std::string::npos) {
+    if (!address.has_value()) {
       return error;
     }
     tcp::resolver resolver(loop_);
-    const auto found = resolver.resolve(host_of(node_), node_.substr(colon + 1), error);
+    const auto found = resolver.resolve(address->host, std::to_string(address->port), error);
     if (error) {
       return error;
     }
@@ -320,7 +311,7 @@ class TlsConnection final : public SocketConnection<asio::ssl::stream<beast::tcp
 
  private:
   Error handshake() override {
-    if (!expect_host(stream_.native_handle(), host_of(node_))) {
+    if (!expect_host(stream_.native_handle(), parse_address(node_)->host)) {
       return asio::error::invalid_argument;
     }
     return wait([this](SaveErrorHandler done) {

@@ -5,6 +5,7 @@
 #include <iterator>
 #include <utility>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "programs/cli/table.h"
 
@@ -120,24 +121,17 @@ std::string describe_flags(std::span<const FlagSpec> flags) {
 
 Result<Duration> parse_duration_flag(std::string_view text, std::string_view flag,
                                      const DurationLimits& limits) {
-  // The first unit that matches the end of the text is used, so "ms" must come before "s".
-  constexpr std::pair<std::string_view, int64_t> kUnits[] = {
-      {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}};
-  const auto* const unit =
-      std::find_if(std::begin(kUnits), std::end(kUnits),
-                   [text](const auto& each) { return text.ends_with(each.first); });
-  int64_t count = 0;
-  const bool is_whole = parse_whole_number(text.substr(0, text.size() - unit->first.size()), count);
-  if (is_whole && count > limits.max.millis() / unit->second) {
+  const std::optional<Duration> duration = parse_duration(text, DurationSyntax::kArgument);
+  if (duration.has_value() && *duration > limits.max) {
     return Status(Code::kInvalidArgument, std::string(flag) + " must be at most " +
                                               std::to_string(limits.max.millis() / 86'400'000) +
                                               "d");
   }
-  if (!is_whole || count < 0 || Duration::millis(count * unit->second) < limits.min) {
+  if (!duration.has_value() || *duration < limits.min) {
     return Status(Code::kInvalidArgument,
                   std::string(flag) + " must be a duration such as 1500ms, 30s or 10m");
   }
-  return Duration::millis(count * unit->second);
+  return *duration;
 }
 
 }  // namespace quorate::cli

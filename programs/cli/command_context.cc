@@ -14,6 +14,7 @@
 #include <iostream>
 #include <thread>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "clients/http/node_discovery.h"
 #include "programs/cli/commands.h"
@@ -49,17 +50,6 @@ constexpr FlagSpec kCommonFlags[] = {
 std::string get_env(const char* name) {
   const char* value = std::getenv(name);
   return value == nullptr ? "" : value;
-}
-
-bool is_host_and_port(std::string_view node) {
-  const size_t colon = node.rfind(':');
-  uint16_t port = 0;
-  const char* const end = node.data() + node.size();
-  if (colon == std::string_view::npos || colon == 0 || node.find('/') != std::string_view::npos) {
-    return false;
-  }
-  const auto [parsed_end, error] = std::from_chars(node.data() + colon + 1, end, port);
-  return error == std::errc() && parsed_end == end;
 }
 
 // Returns the token itself or, if the text is "@FILE", the first line of that file.
@@ -304,7 +294,7 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
     options.nodes = split_nodes(nodes);
   }
   for (const std::string& node : options.nodes) {
-    if (!is_host_and_port(node)) {
+    if (!parse_address(node).has_value()) {
       return Status(Code::kInvalidArgument, "--node: '" + node + "' is not HOST:PORT");
     }
   }

@@ -71,26 +71,6 @@ Status read_count(std::string_view flag, const std::string& text, uint32_t max, 
   return Status::success();
 }
 
-// Parses "90s", "1500ms", "5m" or "2h". A plain number means seconds.
-Status parse_duration_flag(std::string_view flag, std::string_view text, Duration& duration) {
-  constexpr std::pair<std::string_view, int64_t> kUnits[] = {
-      {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}};
-  int64_t unit = 1'000;
-  for (const auto& [suffix, millis] : kUnits) {
-    if (text.ends_with(suffix)) {
-      text.remove_suffix(suffix.size());
-      unit = millis;
-      break;
-    }
-  }
-  uint32_t count = 0;
-  if (!parse_whole_number(text, count) || count == 0) {
-    return usage_error(flag, "a duration such as 1500ms, 30s or 10m");
-  }
-  duration = Duration::millis(count * unit);
-  return Status::success();
-}
-
 Status read_shard(const std::string& text, TestOptions& options) {
   const size_t slash = text.find('/');
   uint32_t index = 0;
@@ -161,8 +141,11 @@ Status apply_flag(std::string_view flag, const std::string& value, TestOptions& 
   if (flag == "--shard") {
     return read_shard(value, options);
   }
-  return parse_duration_flag(flag, value,
-                             flag == "--timeout" ? options.time_limit : options.deadline);
+  const Result<Duration> duration =
+      cli::parse_duration_flag(value, flag, {.min = Duration::millis(1)});
+  RETURN_IF_ERROR(duration);
+  (flag == "--timeout" ? options.time_limit : options.deadline) = *duration;
+  return Status::success();
 }
 
 bool is_last_failed(const std::string& word) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "programs/worker/result_text.h"
 #include "service/task/verbs.h"
@@ -419,21 +420,11 @@ Status amount_error(std::string_view flag, std::string_view expected) {
 }  // namespace
 
 Result<uint64_t> parse_byte_size(std::string_view text, std::string_view flag) {
-  constexpr std::pair<std::string_view, uint64_t> kUnits[] = {
-      {"k", uint64_t{1} << 10U}, {"m", uint64_t{1} << 20U}, {"g", uint64_t{1} << 30U}};
-  uint64_t unit = 1;
-  for (const auto& [suffix, size] : kUnits) {
-    if (text.ends_with(suffix)) {
-      text.remove_suffix(suffix.size());
-      unit = size;
-      break;
-    }
-  }
-  uint64_t count = 0;
-  if (!parse_whole_number(text, count) || count > static_cast<uint64_t>(INT64_MAX) / unit) {
+  const std::optional<uint64_t> bytes = parse_size(text);
+  if (!bytes.has_value()) {
     return amount_error(flag, "a size such as 512m or 16g");
   }
-  return count * unit;
+  return *bytes;
 }
 
 std::vector<std::string> split_comma_list(std::string_view text) {

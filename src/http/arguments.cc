@@ -9,6 +9,7 @@
 #include <cmath>
 
 #include "base/limits.h"
+#include "base/parse.h"
 #include "base/text.h"
 #include "state/sessions.h"
 #include "verb/check.h"
@@ -22,14 +23,6 @@ Status invalid_field_error(std::string_view name, std::string_view expected) {
   return Status(Code::kInvalidArgument,
                 "'" + std::string(name) + "' must be " + std::string(expected));
 }
-
-struct UnitSuffix {
-  std::string_view suffix;
-  int64_t millis;
-};
-// "ms" comes before "s" and "m", because the first match is used.
-constexpr std::array<UnitSuffix, 6> kUnits = {
-    {{"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}}};
 
 constexpr Duration kTimeoutDefault = Duration::seconds(10);
 constexpr Duration kTimeoutMax = Duration::seconds(300);
@@ -117,16 +110,12 @@ Result<uint64_t> parse_number(std::string_view text, std::string_view name) {
 }
 
 Result<Duration> parse_duration(std::string_view text, std::string_view name) {
-  const auto entry = std::find_if(kUnits.begin(), kUnits.end(), [text](const UnitSuffix& unit) {
-    return text.ends_with(unit.suffix);
-  });
-  const Result<uint64_t> count =
-      parse_number(text.substr(0, text.size() - entry->suffix.size()), name);
-  if (!count.ok() || *count > kDurationMillisMax / static_cast<uint64_t>(entry->millis)) {
+  const std::optional<Duration> duration = quorate::parse_duration(text, DurationSyntax::kArgument);
+  if (!duration.has_value() || static_cast<uint64_t>(duration->millis()) > kDurationMillisMax) {
     return invalid_field_error(
         name, "a duration such as 1500ms, 30s, 10m, 2h, 7d or a number of seconds");
   }
-  return Duration::millis(static_cast<int64_t>(*count) * entry->millis);
+  return *duration;
 }
 
 Result<bool> parse_flag(std::string_view text, std::string_view name) {
@@ -179,7 +168,7 @@ Result<json::object> parse_object(std::string_view body) {
   }
   json::parse_options options;
   options.max_depth = limits::kJsonDepthMax;
-  json::error_code error;
+  boost::system::error_code error;
   // All values are freed together, so allocate them from an arena.
   const json::storage_ptr memory = json::make_shared_resource<json::monotonic_resource>();
   json::value value = json::parse({body.data(), body.size()}, error, memory, options);

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/limits.h"
+#include "base/parse.h"
 #include "http/json.h"
 #include "http/routes.h"
 
@@ -219,21 +220,7 @@ Result<NodeId> node_id_from_path(const Request& request) {
   return NodeId(static_cast<uint32_t>(*number));
 }
 
-// Checks the syntax host:port. The host must contain no spaces or control characters; any further
-// validation is left to DNS.
-bool is_address(std::string_view text) {
-  const size_t colon = text.rfind(':');
-  if (colon == std::string_view::npos || colon == 0) {
-    return false;
-  }
-  const std::string_view digits = text.substr(colon + 1);
-  uint32_t port = 0;
-  const auto [end, error] = std::from_chars(digits.data(), digits.data() + digits.size(), port);
-  return error == std::errc() && end == digits.data() + digits.size() && port >= 1 &&
-         port <= UINT16_MAX && std::none_of(text.begin(), text.end(), [](char c) {
-           return static_cast<unsigned char>(c) <= ' ' || c == 0x7f;
-         });
-}
+bool is_address(std::string_view text) { return parse_address(text).value_or(Address()).port != 0; }
 
 Status check_addresses(const AddNodeRequest& node) {
   for (const auto& [name, address] :

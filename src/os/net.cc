@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <boost/asio/ip/tcp.hpp>
-#include <charconv>
 #include <map>
 #include <random>
 #include <utility>
@@ -12,6 +11,7 @@
 #include "base/assert.h"
 #include "base/lifetime.h"
 #include "base/limits.h"
+#include "base/parse.h"
 #include "base/prng.h"
 #include "os/link.h"
 
@@ -35,29 +35,6 @@ constexpr Duration kRefusalStands = Duration::millis(2'000);
 // handshake waits in the event loop behind all ready clients, so with the normal timeout an
 // overloaded node could never establish a link.
 constexpr int kTlsTimeoutFactor = 10;
-
-struct Address {
-  std::string host;
-  uint16_t port;
-};
-
-// Parses "host:port", "[::1]:port" or ":port".
-Result<Address> parse_address(const std::string& text) {
-  const size_t colon = text.rfind(':');
-  uint16_t port = 0;
-  const char* const end = text.data() + text.size();
-  const auto parsed = colon == std::string::npos
-                          ? std::from_chars_result{end, std::errc::invalid_argument}
-                          : std::from_chars(text.data() + colon + 1, end, port);
-  if (parsed.ec != std::errc() || parsed.ptr != end) {
-    return Status(Code::kInvalidArgument, "address '" + text + "' is not host:port");
-  }
-  std::string host = text.substr(0, colon);
-  if (host.size() >= 2 && host.front() == '[' && host.back() == ']') {
-    host = host.substr(1, host.size() - 2);
-  }
-  return Address{host, port};
-}
 
 uint64_t random_number() {
   std::random_device device;
@@ -191,12 +168,15 @@ Status Net::Core::load_tls() {
 }
 
 Status Net::Core::listen() {
-  const Result<Address> address = parse_address(options_.listen_address);
-  RETURN_IF_ERROR(address);
+  const std::optional<Address> address = parse_address(options_.listen_address);
+  if (!address.has_value()) {
+    return Status(Code::kInvalidArgument,
+                  "address '" + options_.listen_address + "' is not host:port");
+  }
   error_code error;
   tcp::resolver resolver(loop_.context());
-  const auto found = resolver.resolve(address->host.empty() ? "0.0.0.0" : address->host,
-                                      std::to_string(address->port), tcp::resolver::passive, error);
+  const auto found =
+      resolver.resolve(address->host, std::to_string(address->port), tcp::resolver::passive, error);
   if (!error && !found.empty()) {
     const tcp::endpoint endpoint = found.begin()->endpoint();
     acceptor_.open(endpoint.protocol(), error);
@@ -310,8 +290,8 @@ void Net::Core::dial(NodeId id) {
   if (peer.link != nullptr || peer.dialing != nullptr) {
     return;
   }
-  const Result<Address> address = parse_address(peer.address);
-  if (!address.ok()) {
+  const std::optional<Address> address = parse_address(peer.address);
+  if (!address.has_value()) {
     redial(id, peer);
     return;
   }

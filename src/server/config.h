@@ -16,6 +16,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/parse.h"
 #include "base/status.h"
 #include "base/time.h"
 
@@ -58,21 +59,6 @@ struct ParsedConfigFile {
 [[nodiscard]] ParsedConfigFile parse_config_file(std::string_view text, std::string_view file);
 
 enum class LogLevel : uint8_t { kInfo, kWarning, kError };
-
-struct Address {
-  std::string host;
-  uint16_t port = 0;
-  // Returns "host:port", as parse_address() reads it. An IPv6 host is put in brackets.
-  [[nodiscard]] std::string text() const {
-    const bool is_bare = host.find(':') == std::string::npos;
-    return (is_bare ? host : "[" + host + "]") + ":" + std::to_string(port);
-  }
-  // Returns true if the address can only be reached from this machine.
-  [[nodiscard]] bool is_loopback() const {
-    return host == "localhost" || host == "::1" || host.starts_with("127.");
-  }
-  bool operator==(const Address&) const = default;
-};
 
 // An entry of cluster.nodes, written as "1=10.0.0.1:9001" or "1=10.0.0.1:9001,http=10.0.0.1:8001".
 struct ClusterNode {
@@ -199,9 +185,6 @@ struct ConfigSources {
 [[nodiscard]] std::vector<std::string> environment_warnings(
     const std::vector<std::string>& variables);
 
-// Parses a number of bytes such as "65536" or "64MiB".
-[[nodiscard]] Result<uint64_t> parse_size(std::string_view text);
-[[nodiscard]] Result<Address> parse_address(std::string_view text);
 // Returns the effective configuration in the syntax of the file. Loading that text gives the same
 // configuration.
 [[nodiscard]] std::string show_config(const ConfigSources& sources);

@@ -31,41 +31,32 @@ Result<uint64_t> read_count(std::string_view text, uint64_t min, uint64_t max) {
   return value;
 }
 
-struct UnitSuffix {
-  std::string_view text;
-  uint64_t factor;
-};
-
-// Parses a number followed by one of the unit suffixes, and returns it multiplied by the unit.
-Result<uint64_t> read_scaled(std::string_view text, std::span<const UnitSuffix> suffixes,
-                             const char* expected) {
-  for (const UnitSuffix& suffix : suffixes) {
-    if (text.size() > suffix.text.size() && text.ends_with(suffix.text)) {
-      const Result<uint64_t> count =
-          read_count(text.substr(0, text.size() - suffix.text.size()), 0, UINT32_MAX);
-      if (count.ok()) {
-        return *count * suffix.factor;
-      }
-    }
+Result<Address> read_address(std::string_view text) {
+  const std::optional<Address> address = parse_address(text);
+  if (!address.has_value()) {
+    return invalid_value("must be an address such as 127.0.0.1:8001, with a port up to 65535");
   }
-  return invalid_value(expected);
+  return *address;
 }
 
 template <Duration Config::*field>
 Status set_duration(Config& config, const SettingValues& values) {
-  static constexpr UnitSuffix kSuffixes[] = {
-      {"us", 1}, {"ms", 1'000}, {"s", 1'000'000}, {"m", 60'000'000}, {"h", 3'600'000'000}};
-  const Result<uint64_t> micros =
-      read_scaled(values[0], kSuffixes, "must be a duration such as 50us, 150ms, 10s, 5m or 1h");
-  RETURN_IF_ERROR(micros);
-  config.*field = Duration::micros(static_cast<int64_t>(*micros));
+  // This limit can be added to any time without overflow.
+  constexpr Duration kLongest = Duration::seconds(int64_t{36'500} * 86'400);
+  const std::optional<Duration> duration = parse_duration(values[0], DurationSyntax::kSetting);
+  if (!duration.has_value() || *duration > kLongest) {
+    return invalid_value("must be a duration such as 50us, 150ms, 10s, 5m or 1h");
+  }
+  config.*field = *duration;
   return Status::success();
 }
 
 template <uint64_t Config::*field, uint64_t max>
 Status size(Config& config, const SettingValues& values) {
-  const Result<uint64_t> bytes = parse_size(values[0]);
-  RETURN_IF_ERROR(bytes);
+  const std::optional<uint64_t> bytes = parse_size(values[0]);
+  if (!bytes.has_value()) {
+    return invalid_value("must be a size such as 65536, 64KiB, 64MiB or 1GiB");
+  }
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
   if (*bytes < kMebibyte || *bytes > max) {
     return invalid_value("must be from 1MiB to " + std::to_string(max / kMebibyte) + "MiB");
@@ -113,7 +104,7 @@ Status flag(Config& config, const SettingValues& values) {
 
 template <Address Config::*field>
 Status set_address(Config& config, const SettingValues& values) {
-  const Result<Address> parsed = parse_address(values[0]);
+  const Result<Address> parsed = read_address(values[0]);
   RETURN_IF_ERROR(parsed);
   config.*field = *parsed;
   return Status::success();
@@ -123,7 +114,7 @@ template <std::optional<Address> Config::*field>
 Status set_optional_address(Config& config, const SettingValues& values) {
   config.*field = std::nullopt;
   if (!values[0].empty()) {
-    const Result<Address> parsed = parse_address(values[0]);
+    const Result<Address> parsed = read_address(values[0]);
     RETURN_IF_ERROR(parsed);
     config.*field = *parsed;
   }
@@ -190,7 +181,7 @@ Result<ClusterNode> parse_node(std::string_view text) {
   }
   ClusterNode node;
   node.id = static_cast<uint32_t>(*id);
-  const Result<Address> raft = parse_address(
+  const Result<Address> raft = read_address(
       text.substr(equals + 1, comma == std::string_view::npos ? comma : comma - equals - 1));
   RETURN_IF_ERROR(raft);
   node.raft = *raft;
@@ -199,7 +190,7 @@ Result<ClusterNode> parse_node(std::string_view text) {
     if (!rest.starts_with("http=")) {
       return invalid_value("only ,http=host:port may follow the node-to-node address");
     }
-    const Result<Address> http = parse_address(rest.substr(5));
+    const Result<Address> http = read_address(rest.substr(5));
     RETURN_IF_ERROR(http);
     node.http = *http;
   }
@@ -224,7 +215,7 @@ Status set_nodes(Config& config, const SettingValues& values) {
 Status set_join(Config& config, const SettingValues& values) {
   config.cluster_join.clear();
   for (const std::string& value : values) {
-    const Result<Address> parsed = parse_address(value);
+    const Result<Address> parsed = read_address(value);
     RETURN_IF_ERROR(parsed);
     config.cluster_join.push_back(*parsed);
   }
@@ -493,28 +484,6 @@ const ConfigKeySpec* find_config_key(std::string_view name) {
   const auto at = std::find_if(std::begin(kKeys), std::end(kKeys),
                                [name](const ConfigKeySpec& key) { return key.name == name; });
   return at == std::end(kKeys) ? nullptr : at;
-}
-
-Result<uint64_t> parse_size(std::string_view text) {
-  static constexpr UnitSuffix kSuffixes[] = {
-      {"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"", 1}};
-  return read_scaled(text, kSuffixes, "must be a size such as 65536, 64KiB, 64MiB or 1GiB");
-}
-
-Result<Address> parse_address(std::string_view text) {
-  const size_t colon = text.rfind(':');
-  if (colon == std::string_view::npos || colon == 0) {
-    return invalid_value("must be an address such as 127.0.0.1:8001");
-  }
-  const Result<uint64_t> port = read_count(text.substr(colon + 1), 0, 65'535);
-  if (!port.ok()) {
-    return invalid_value("must be an address with a port from 0 to 65535, such as 127.0.0.1:8001");
-  }
-  std::string_view host = text.substr(0, colon);
-  if (host.starts_with('[') && host.ends_with(']')) {
-    host = host.substr(1, host.size() - 2);
-  }
-  return Address{std::string(host), static_cast<uint16_t>(*port)};
 }
 
 }  // namespace quorate::server

@@ -47,15 +47,6 @@ TEST(config, the_log_syncs_as_the_configuration_says) {
   }
 }
 
-TEST(config, an_ipv6_address_round_trips) {
-  for (const std::string text : {"[::1]:8001", "[fe80::1%eth0]:1", "10.0.0.1:9001", "db:0"}) {
-    const Result<Address> address = parse_address(text);
-    ASSERT_TRUE(address.ok()) << text;
-    EXPECT_EQ(address->text(), text);
-  }
-  EXPECT_EQ(parse_address("[::1]:8001")->host, "::1");
-}
-
 TEST(config, a_file_with_every_setting_is_parsed) {
   const Result<Config> config = load(R"(# three nodes
 node = 2

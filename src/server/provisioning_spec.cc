@@ -75,9 +75,10 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
     return Status::success();
   }
   if (key == "bytes_max") {
-    const Result<uint64_t> bytes = parse_size(value);
-    RETURN_IF_ERROR(bytes);
-    keyspace.requested.bytes_max = *bytes;
+    keyspace.requested.bytes_max = parse_size(value);
+    if (!keyspace.requested.bytes_max.has_value()) {
+      return invalid("must be a size such as 65536, 64KiB, 64MiB or 1GiB");
+    }
     return Status::success();
   }
   std::string digits = value;

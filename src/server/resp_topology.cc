@@ -22,13 +22,13 @@ resp::NodeView view_of(const meta::Node& node, const std::string& client_address
   resp::NodeView view;
   view.id = node.id;
   view.alive = alive;
-  const Result<Address> served = parse_address(client_address);
-  if (served.ok()) {
+  const std::optional<Address> served = parse_address(client_address);
+  if (served.has_value()) {
     view.host = served->host;
     view.port = served->port;
   }
-  const Result<Address> peers = parse_address(node.addresses.raft);
-  view.peer_port = peers.ok() ? peers->port : 0;
+  const std::optional<Address> peers = parse_address(node.addresses.raft);
+  view.peer_port = peers.has_value() ? peers->port : 0;
   return view;
 }
 
@@ -182,8 +182,8 @@ void RespTopology::request_sentinels(UniqueFunction<void(std::vector<resp::NodeV
               std::set<std::string> seen = {sentinel_address_};
               std::vector<resp::NodeView> found;
               for (const auto& [node, text] : responses) {
-                const Result<Address> address = parse_address(text);
-                if (address.ok() && seen.insert(text).second) {
+                const std::optional<Address> address = parse_address(text);
+                if (address.has_value() && seen.insert(text).second) {
                   found.push_back({node, address->host, address->port, 0, true});
                 }
               }

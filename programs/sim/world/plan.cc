@@ -5,6 +5,7 @@
 #include <sstream>
 #include <variant>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "programs/sim/world/nemesis.h"
 
@@ -190,23 +191,11 @@ Duration SimulationPlan::round_trip(NodeId from, NodeId to) const {
 }
 
 Result<Duration> parse_duration(std::string_view text) {
-  const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
-  uint64_t value = 0;
-  if (!parse_whole_number(text.substr(0, digits), value)) {
-    return Status(Code::kInvalidArgument, "not a duration: " + std::string(text));
+  const std::optional<Duration> duration = quorate::parse_duration(text, DurationSyntax::kSetting);
+  if (!duration.has_value() || *duration == kDurationOverflow) {
+    return Status(Code::kInvalidArgument, "not a duration with a unit: " + std::string(text));
   }
-  const std::string_view unit = text.substr(digits);
-  const auto n = static_cast<int64_t>(value);
-  if (unit == "s") {
-    return Duration::seconds(n);
-  }
-  if (unit == "ms") {
-    return Duration::millis(n);
-  }
-  if (unit == "us") {
-    return Duration::micros(n);
-  }
-  return Status(Code::kInvalidArgument, "a duration must end in a unit: s, ms or us");
+  return *duration;
 }
 
 Result<SimulationPlan> parse_plan(const std::string& name, std::string_view text) {

@@ -8,6 +8,7 @@
 #include <chrono>
 #include <thread>
 
+#include "base/parse.h"
 #include "base/text.h"
 
 namespace quorate::stream::flink {
@@ -76,12 +77,12 @@ std::string job_manager_url_of(const json::value& session, const std::string& ga
   std::string host = text_at(session, "/properties/rest.address",
                              text_at(session, "/properties/jobmanager.rpc.address", "localhost"));
   if (host == "localhost" || host == "127.0.0.1" || host == "0.0.0.0") {
-    const std::string node = endpoint_of(gateway).nodes.front();
-    host = node.substr(0, node.rfind(':'));
+    host = endpoint_of(gateway).nodes.front();
   }
+  Address address = parse_address(host, 0).value_or(Address{host});
+  (void)parse_whole_number(text_at(session, "/properties/rest.port", "8081"), address.port);
   const bool is_tls = text_at(session, "/properties/security.ssl.rest.enabled") == "true";
-  return (is_tls ? "https://" : "http://") + host + ":" +
-         text_at(session, "/properties/rest.port", "8081");
+  return (is_tls ? "https://" : "http://") + address.text();
 }
 
 Result<json::value> call_api(client::HttpClient& http, const std::string& method,

@@ -11,6 +11,8 @@
 #include <ctime>
 #include <utility>
 
+#include "base/parse.h"
+
 namespace quorate::stream::s3 {
 namespace {
 
@@ -110,11 +112,8 @@ std::string host_of(const std::string& url) {
   const size_t scheme = url.find("://");
   std::string host = scheme == std::string::npos ? url : url.substr(scheme + 3);
   host.resize(std::min(host.find('/'), host.size()));
-  const bool has_port = host.rfind(':') != std::string::npos && !host.ends_with(']');
-  if (has_port) {
-    return host;
-  }
-  return host + (url.starts_with("http://") ? ":80" : ":443");
+  const std::optional<Address> address = parse_address(host, url.starts_with("http://") ? 80 : 443);
+  return address.has_value() ? address->text() : host;
 }
 
 // Returns the percent-encoded "/bucket/folder/name" of a URL.

@@ -3,6 +3,7 @@
 
 #include <optional>
 
+#include "base/parse.h"
 #include "base/text.h"
 
 namespace quorate::service::cache {
@@ -40,9 +41,7 @@ Status parse_user_info(std::string_view user_info, RedisAddress& address) {
 }  // namespace
 
 std::string RedisAddress::to_redacted_string() const {
-  const bool needs_no_brackets = host.find(':') == std::string::npos;
-  return (needs_no_brackets ? host : "[" + host + "]") + ":" + std::to_string(port) + "/" +
-         std::to_string(database);
+  return Address{host, port}.text() + "/" + std::to_string(database);
 }
 
 Result<RedisAddress> parse_redis_url(std::string_view text) {
@@ -60,16 +59,12 @@ Result<RedisAddress> parse_redis_url(std::string_view text) {
       !parse_whole_number(*database, address.database)) {
     return invalid_address_error("the database is not a number");
   }
-  const bool is_bracketed = text.starts_with('[') && text.find(']') != std::string_view::npos;
-  const size_t colon = text.find(':', is_bracketed ? text.find(']') : 0);
-  const std::optional<std::string_view> port = split_off_suffix(text, colon);
-  if (port.has_value() && (!parse_whole_number(*port, address.port) || address.port == 0)) {
-    return invalid_address_error("the port is not a number");
+  const std::optional<Address> server = parse_address(text, address.port);
+  if (!server.has_value() || server->port == 0) {
+    return invalid_address_error("the host is missing, or the port is not a number");
   }
-  address.host = is_bracketed ? text.substr(1, text.size() - 2) : text;
-  if (address.host.empty()) {
-    return invalid_address_error("the host is missing");
-  }
+  address.host = server->host;
+  address.port = server->port;
   return address;
 }
 
