@@ -5,8 +5,8 @@
 quorate_layer(programs/stream THROWS
   SUBFOLDERS connectors connectors/cluster connectors/kafka engine engine/operators engine/python
              flink worker
-  DEPENDS programs/stream/engine/kernel clients/include/quorate clients/cpp clients/http os verb
-          service/stream
+  DEPENDS programs/stream/engine/kernel programs/system clients/include/quorate clients/cpp
+          clients/http os verb service/stream
   LIBRARIES rdkafka zstd)
 quorate_layer(programs/stream/engine/kernel THROWS SUBFOLDERS ../../flink/planner LIBRARIES duckdb)
 if(TARGET duckdb)
@@ -22,8 +22,8 @@ endif()
 
 quorate_layer(programs/quorate COLD
   DEPENDS programs/dev programs/server programs/backup programs/worker programs/cli/commands
-          programs/cli clients/http verb server)
-quorate_layer(programs/dev COLD DEPENDS programs/server server)
+          programs/cli programs/system clients/http verb server)
+quorate_layer(programs/dev COLD DEPENDS programs/server programs/system server)
 quorate_program(quorate quorate/quorate_main.cc programs/quorate)
 quorate_program(quorate-dev dev/dev_main.cc programs/dev)
 foreach(program IN ITEMS quorate quorate-dev)
@@ -40,7 +40,8 @@ quorate_layer(programs/backup COLD
           coherence redis redis/wire kv kv/frontend ${services} server
   LIBRARIES zstd)
 quorate_layer(programs/worker COLD
-  DEPENDS programs/cli programs/runner programs/runner/plan clients/http service/task
+  DEPENDS programs/cli programs/runner programs/runner/plan programs/system clients/http
+          service/task
   LIBRARIES zlib)
 quorate_layer(programs/cli/commands COLD
   SUBFOLDERS migrate
@@ -49,19 +50,22 @@ quorate_layer(programs/cli/commands COLD
 quorate_layer(programs/cli COLD DEPENDS programs/system clients/http verb)
 quorate_layer(programs/runner COLD THROWS
   SUBFOLDERS adapter
-  DEPENDS programs/runner/plan
+  DEPENDS programs/runner/plan programs/system
   LIBRARIES boost)
 add_subdirectory(runner)
 quorate_layer(programs/runner/plan PURE COLD)
-quorate_layer(programs/system COLD)
 
 # ---- quorate-sim --------------------------------------------------------------------------------
 
 quorate_layer(programs/sim WARM
   SUBFOLDERS workloads
-  DEPENDS programs/sim/world env raft state verb meta coherence redis redis/wire redis/lua wal rpc
-          node kv ${services} listener resp resp/protocol)
+  DEPENDS programs/sim/world programs/system env raft state verb meta coherence redis redis/wire
+          redis/lua wal rpc node kv ${services} listener resp resp/protocol)
 quorate_program(quorate-sim sim/sim_main.cc programs/sim)
 add_dependencies(tests quorate-sim)
 quorate_layer(programs/sim/world DEPENDS env raft state meta coherence wal rpc node)
 add_subdirectory(sim/world)
+
+# ---- shared by all programs ---------------------------------------------------------------------
+
+quorate_layer(programs/system COLD)

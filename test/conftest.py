@@ -5,6 +5,7 @@ import pathlib
 import random
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import threading
@@ -83,6 +84,17 @@ def sanitizer_reports():
         logs = [path.read_text(errors="replace") for path in pathlib.Path(folder).iterdir()]
         if reports := [log for log in logs if "SUMMARY: " in log]:
             pytest.fail(f"{len(reports)} sanitizer reports, such as:\n{reports[0]}", pytrace=False)
+
+
+@pytest.fixture
+def own_network():
+    """The words that run a command in its own network namespace, where it may use fixed ports."""
+    wrap = ["unshare", "--net", "--", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"]
+    probe = subprocess.run([*wrap, "true"], capture_output=True, timeout=30, check=False)
+    if probe.returncode != 0:
+        pytest.skip("no network namespace may be made here (root can): "
+                    + probe.stderr.decode().strip())
+    return wrap
 
 
 def pytest_collection_modifyitems(items):

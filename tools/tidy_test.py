@@ -7,7 +7,7 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 
-from tidy import check, cpp, services, tree  # noqa: E402  (the path must be set first)
+from tidy import check, cpp, declarations, layers, services, tree  # noqa: E402  (needs the path)
 
 LICENCE = "// SPDX-License-Identifier: Apache-2.0\n"
 TABLE = """# Architecture
@@ -114,6 +114,18 @@ FAULTS = [
     ("two rows for one folder", "ARCHITECTURE.md", TABLE + "| `raft` | env | | | pure |\n",
      f"ARCHITECTURE.md:{TABLE.count(chr(10)) + 1}: raft has a row already [layers]"),
 
+    ("a second way to start a process", "src/node/votes.cc", LICENCE + "int pid = ::fork();\n",
+     "src/node/votes.cc:2: use system::Subprocess [system]"),
+    ("a signal handler", "src/node/votes.cc", LICENCE + "auto old = std::signal(SIGINT, stop);\n",
+     "src/node/votes.cc:2: use system::StopSignal [system]"),
+    ("a second way to replace a file", "src/node/votes.cc", LICENCE + "int e = ::rename(a, b);\n",
+     "src/node/votes.cc:2: use system::AtomicFileWriter [system]"),
+    ("a parser of sizes", "src/node/votes.cc", LICENCE + 'bool is_large = unit == "GiB";\n',
+     "src/node/votes.cc:2: use parse_size() [system]"),
+    ("a parser of durations", "src/node/votes.cc", LICENCE + 'Unit units[] = {{"ms", 1}};\n',
+     "src/node/votes.cc:2: use parse_duration() [system]"),
+    ("a parser of addresses", "src/node/votes.cc", LICENCE + "int colon = address.rfind(':');\n",
+     "src/node/votes.cc:2: use parse_address() [system]"),
     ("a refusal known by its words", "src/node/votes.cc", LICENCE + 'bool b = s.message() == k;\n',
      "src/node/votes.cc:2: compare the Reason of a Status, not its message [errors]"),
     ("a hand-made lifetime flag", "src/node/votes.cc", LICENCE + "std::shared_ptr<bool> alive;\n",
@@ -368,6 +380,29 @@ class Tidy(unittest.TestCase):
         self.assertEqual(self.findings({"src/raft/a.h": here, "src/node/b.cc": unnamed}), [])
         self.assertEqual(self.findings({"src/node/a.h": here, "src/raft/b.h": here}), [
             "src/raft/b.h:7: quorate::cli::Copy is also in src/node/a.h [names]"])
+
+    def test_the_layer_table_must_equal_the_declarations_of_cmake(self):
+        page = (TABLE.partition("| `base`")[0] + "| `raft` | | | | pure |\n"
+                "| `node` | raft | | zstd | |\n| `node/storage` | | | | part |\n")
+        nothing = dict.fromkeys(["DEPENDS", "TEST_DEPENDS", "LIBRARIES", "SUBFOLDERS", "PARTS",
+                                 *declarations.KINDS], "")
+
+        def differences(folders=(), **changes):
+            node = {"DEPENDS": "raft", "LIBRARIES": "zstd", "PARTS": "storage"} | changes
+            text = "\n".join("\t".join([name, *map("=".join, (nothing | options).items())])
+                             for name, options in (("node", node), ("raft", {"PURE": "TRUE"})))
+            return list(declarations.differences(declarations.parse(text), layers.Table(page),
+                                                 {"node", *folders}))
+        self.assertEqual(differences(), [])
+        self.assertEqual(differences(DEPENDS="raft;os"),
+                         ['node, column "may include": only CMake has os'])
+        self.assertEqual(differences(LIBRARIES=""),
+                         ['node, column "libraries": only the table has zstd'])
+        self.assertEqual(differences(COLD="TRUE"), ['node, column "kind": only CMake has cold'])
+        self.assertEqual(differences(PARTS=""),
+                         ["the table has a row for node/storage, which CMake does not declare"])
+        self.assertEqual(differences(["node/new"]),
+                         ["no quorate_layer() names the folder node/new, so it is not built"])
 
     def test_generic_code_names_no_service(self):
         rows = [

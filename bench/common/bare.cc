@@ -6,14 +6,15 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/socket.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <numeric>
 
+#include "base/assert.h"
 #include "bench/common/link.h"
 #include "bench/common/report.h"
+#include "programs/system/subprocess.h"
 
 namespace quorate::bench {
 namespace {
@@ -135,18 +136,15 @@ LatencyPercentiles measure_bare_sync(const std::string& directory, int rounds) {
 LatencyPercentiles measure_bare_replication(const std::string& directory, int rounds,
                                             size_t bytes) {
   const auto [listener, port] = listen_on_free_port();
-  pid_t children[2];
+  std::vector<system::Subprocess> children;
   int followers[2];
   for (int i = 0; i < 2; ++i) {
-    children[i] = fork();
-    if (children[i] == 0) {
-      close(listener);
-      if (i == 1) {
-        close(followers[0]);  // otherwise the first follower never sees EOF
-      }
-      run_follower(directory + "/bare-follower-" + std::to_string(i), port, bytes);
-      _exit(0);
-    }
+    Result<system::Subprocess> child = system::Subprocess::fork([&, follower_port = port] {
+      run_follower(directory + "/bare-follower-" + std::to_string(i), follower_port, bytes);
+      return 0;
+    });
+    ASSERT(child.ok(), "cannot start a process");
+    children.push_back(std::move(*child));
     followers[i] = accept(listener, nullptr, nullptr);
     const int enable = 1;
     setsockopt(followers[i], IPPROTO_TCP, TCP_NODELAY, &enable, sizeof(enable));
@@ -166,9 +164,12 @@ LatencyPercentiles measure_bare_replication(const std::string& directory, int ro
       micros.push_back(micros_since(started_at));
     }
   }
-  for (int i = 0; i < 2; ++i) {
-    close(followers[i]);
-    waitpid(children[i], nullptr, 0);
+  // The second child has inherited the socket of the first, so close both before waiting.
+  for (const int follower : followers) {
+    close(follower);
+  }
+  for (system::Subprocess& child : children) {
+    child.join();
   }
   return percentiles_of(std::move(micros));
 }

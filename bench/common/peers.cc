@@ -5,9 +5,7 @@
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
-#include <sys/prctl.h>
 #include <sys/socket.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -29,6 +27,7 @@
 #include "base/hash.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::bench {
 
@@ -160,49 +159,30 @@ std::string rabbit_node_name(int node) { return "bench" + std::to_string(node) +
 }  // namespace
 
 ChildProcess::ChildProcess(std::vector<std::string> words, const std::string& log) {
-  const pid_t parent = getpid();
-  pid_ = fork();
-  ASSERT(pid_ >= 0, "cannot start a process");
-  if (pid_ != 0) {
-    return;
-  }
-  prctl(PR_SET_PDEATHSIG, SIGKILL);
-  if (getppid() != parent) {
-    _exit(1);
-  }
+  system::Descriptor log_file;
+  system::ProcessOptions options;
   if (!log.empty()) {
-    const int output = open(log.c_str(), O_WRONLY | O_CREAT | O_APPEND, 0644);
-    if (dup2(output, STDOUT_FILENO) < 0 || dup2(output, STDERR_FILENO) < 0) {
-      _exit(1);
-    }
+    log_file =
+        system::Descriptor(open(log.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644));
+    ASSERT(log_file.is_open(), "cannot open a log file");
+    options.output = options.error_output = log_file.get();
   }
-  std::vector<char*> argv;
-  for (std::string& word : words) {
-    argv.push_back(word.data());
-  }
-  argv.push_back(nullptr);
-  execv(argv.front(), argv.data());
-  _exit(127);
+  Result<system::Subprocess> process = system::Subprocess::spawn({std::move(words)}, options);
+  ASSERT(process.ok(), "cannot start a process");
+  process_ = std::move(*process);
 }
 
-ChildProcess::~ChildProcess() {
-  if (pid_ > 0) {
-    kill(pid_, SIGKILL);
-    waitpid(pid_, nullptr, 0);
-  }
-}
-
-double ChildProcess::cpu_seconds() const { return cpu_seconds_of(pid_); }
+double ChildProcess::cpu_seconds() const { return cpu_seconds_of(process_.pid()); }
 
 double ChildProcess::resident_mb() const {
-  std::ifstream file("/proc/" + std::to_string(pid_) + "/statm");
+  std::ifstream file("/proc/" + std::to_string(process_.pid()) + "/statm");
   double total = 0;
   double resident = 0;
   file >> total >> resident;
   return resident * static_cast<double>(sysconf(_SC_PAGESIZE)) / (1024.0 * 1024.0);
 }
 
-void ChildProcess::signal(int number) const { kill(pid_, number); }
+void ChildProcess::signal(int number) const { process_.signal(number); }
 
 double cpu_seconds_of(pid_t pid) {
   clockid_t id;
@@ -222,9 +202,7 @@ std::string find_program(const std::string& name) {
 }
 
 std::string quorate_program() {
-  std::error_code ignored;
-  const std::string sibling_path =
-      std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename("quorate");
+  const std::string sibling_path = system::sibling_program("quorate");
   if (access(sibling_path.c_str(), X_OK) == 0) {
     return sibling_path;
   }
@@ -232,16 +210,16 @@ std::string quorate_program() {
 }
 
 std::string shell_output(const std::string& command) {
-  FILE* const pipe = popen(command.c_str(), "r");
-  if (pipe == nullptr) {
-    return {};
-  }
+  Result<system::Pipe> pipe = system::make_pipe();
+  ASSERT(pipe.ok(), "cannot make a pipe");
+  auto shell = system::Subprocess::start({{"sh", "-c", command}}, {.output = pipe->write.get()});
+  pipe->write.close();
   std::string text;
   std::array<char, 4096> bytes;
-  while (const size_t size = fread(bytes.data(), 1, bytes.size(), pipe)) {
-    text.append(bytes.data(), size);
+  for (ssize_t size = 0; (size = read(pipe->read.get(), bytes.data(), bytes.size())) > 0;) {
+    text.append(bytes.data(), static_cast<size_t>(size));
   }
-  return pclose(pipe) == 0 ? text : std::string();
+  return shell.ok() && shell->join().is_success() ? text : std::string();
 }
 
 std::string extract_version(const std::string& text) {

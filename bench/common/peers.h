@@ -21,6 +21,7 @@
 #include "bench/common/link.h"
 #include "bench/common/queue_protocol.h"
 #include "bench/common/report.h"
+#include "programs/system/subprocess.h"
 
 namespace quorate::bench {
 
@@ -77,15 +78,12 @@ class ChildProcess {
  public:
   // `words` is the argv. Output is appended to the file `log`, or is not redirected if `log` is "".
   ChildProcess(std::vector<std::string> words, const std::string& log);
-  ~ChildProcess();
-  ChildProcess(const ChildProcess&) = delete;
-  ChildProcess& operator=(const ChildProcess&) = delete;
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] double resident_mb() const;
   void signal(int number) const;
 
  private:
-  pid_t pid_ = -1;
+  system::Subprocess process_;
 };
 
 [[nodiscard]] double cpu_seconds_of(pid_t pid);

@@ -27,10 +27,10 @@ constexpr uint64_t kLogFileBytesMax = 64ull * 1024 * 1024;
 
 }  // namespace
 
-Status Archiver::run(const volatile bool& stop) {
+Status Archiver::run(const system::GracefulStop& stop) {
   RETURN_IF_ERROR(open());
   bool is_waiting = false;
-  while (!stop) {
+  while (!stop.is_requested()) {
     const Result<bool> is_idle = run_round();
     if (!is_idle.ok()) {
       roll_back();

@@ -23,6 +23,7 @@
 #include "programs/backup/archive.h"
 #include "programs/backup/backup_job.h"
 #include "programs/cli/command_context.h"
+#include "programs/system/stop_signal.h"
 
 namespace quorate::cli {
 
@@ -38,9 +39,9 @@ class Archiver {
   Archiver(CommandContext& context, Options options)
       : context_(context), options_(std::move(options)) {}
 
-  // Runs until `stop` is set. With the option `once`, returns when the archive is up to date, and
-  // fails if log entries were found to be missing.
-  [[nodiscard]] Status run(const volatile bool& stop);
+  // Runs until a stop is requested. With the option `once`, returns when the archive is up to date,
+  // and fails if log entries were found to be missing.
+  [[nodiscard]] Status run(const system::GracefulStop& stop);
 
  private:
   using Clock = std::chrono::steady_clock;

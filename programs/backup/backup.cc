@@ -6,7 +6,6 @@
 #include <unistd.h>
 
 #include <boost/json/serialize.hpp>
-#include <csignal>
 #include <filesystem>
 
 #include "base/text.h"
@@ -16,6 +15,7 @@
 #include "programs/backup/restore.h"
 #include "programs/cli/commands.h"
 #include "programs/cli/requests.h"
+#include "programs/system/stop_signal.h"
 
 namespace quorate::cli {
 namespace {
@@ -98,7 +98,7 @@ ExitCode create(CommandContext& command_context) {
   }
   CommandContext context(command_context.arguments(), options, "backup help create", io);
   // Survive a closed output pipe, so that the nodes can still be told to release their snapshots.
-  (void)std::signal(SIGPIPE, SIG_IGN);
+  system::ignore_broken_pipes();
   const Result<BackupSummary> written =
       write_backup(context, path, {.is_survivor = is_survivor, .cutoffs = *cutoffs});
   if (!written.ok()) {
@@ -134,8 +134,6 @@ ExitCode create(CommandContext& command_context) {
   return ExitCode::kDone;
 }
 
-volatile bool stop_requested = false;
-
 Result<Archiver::Options> read_follow_options(const Arguments& arguments) {
   const Result<Duration> base_interval =
       parse_duration_flag(arguments.value("--base-every").value_or("24h"), "--base-every");
@@ -155,18 +153,16 @@ Result<Archiver::Options> read_follow_options(const Arguments& arguments) {
                            .once = arguments.has("--once")};
 }
 
-// Runs the archiver. SIGINT and SIGTERM only set a flag, so that the archiver can finish its
+// Runs the archiver. The first signal only sets a flag, so that the archiver can finish its
 // current step and sync its files before it exits.
 ExitCode follow(CommandContext& context) {
   const Result<Archiver::Options> options = read_follow_options(context.arguments());
   if (!options.ok()) {
     return context.usage_error(options.status().message());
   }
-  for (const int signal : {SIGINT, SIGTERM}) {
-    (void)std::signal(signal, [](int) { stop_requested = true; });
-  }
+  const system::GracefulStop stop;
   Archiver archiver(context, *options);
-  const Status status = archiver.run(stop_requested);
+  const Status status = archiver.run(stop);
   if (!status.ok()) {
     return context.fail(status);
   }

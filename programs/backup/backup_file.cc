@@ -151,7 +151,7 @@ Status BlockWriter::sync() {
     return system::write_error(path_);
   }
   if (mode_ == Mode::kGrowing && !unfinished_path_.empty()) {
-    RETURN_IF_ERROR(sync_path(std::filesystem::path(path_).parent_path().string()));
+    RETURN_IF_ERROR(system::sync_path(std::filesystem::path(path_).parent_path().string()));
     unfinished_path_.clear();
   }
   return Status::success();
@@ -163,11 +163,9 @@ Status BlockWriter::finish() {
   if (is_pipe_) {
     return Status::success();
   }
-  if (std::rename(unfinished_path_.c_str(), path_.c_str()) != 0) {
-    return system::write_error(path_);
-  }
+  RETURN_IF_ERROR(system::publish_file(unfinished_path_, path_));
   unfinished_path_.clear();
-  return sync_path(std::filesystem::path(path_).parent_path().string());
+  return system::sync_path(std::filesystem::path(path_).parent_path().string());
 }
 
 // ---- reading ------------------------------------------------------------------------------------
@@ -271,19 +269,6 @@ Status BlockReader::seek(uint64_t offset) {
 Status BlockReader::corruption_error() const {
   return Status(Code::kCorrupted,
                 path_ + " is damaged or truncated at byte " + std::to_string(block_offset_));
-}
-
-Status sync_path(const std::string& path) {
-  const int opened = ::open(path.empty() ? "." : path.c_str(), O_RDONLY);
-  const bool durable = opened >= 0 && ::fsync(opened) == 0;
-  Status status;
-  if (!durable) {
-    status = system::write_error(path);
-  }
-  if (opened >= 0) {
-    (void)::close(opened);
-  }
-  return status;
 }
 
 uint64_t random_id() {

@@ -138,8 +138,6 @@ class BlockReader {
   FileHeader header_;
 };
 
-// Syncs a file or a directory.
-[[nodiscard]] Status sync_path(const std::string& path);
 [[nodiscard]] uint64_t random_id();
 
 }  // namespace quorate::cli

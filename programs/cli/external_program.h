@@ -18,9 +18,6 @@ struct ExternalProgram {
   std::string_view package;        // the Debian package that contains it
 };
 
-[[nodiscard]] std::string sibling_path(const ExternalProgram& program);
-// Returns the argument vector for exec and posix_spawn. It is valid as long as `words` is.
-[[nodiscard]] std::vector<char*> make_argv(std::vector<std::string>& words);
 // Runs `program` with exec. If the program is not installed, prints an error and returns.
 [[nodiscard]] ExitCode exec_program(const ExternalProgram& program, std::vector<std::string> words,
                                     ConsoleIo& io);

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate dev: runs a cluster on this machine, in one terminal. Each node is a separate process of
-// this binary, and its log lines are printed with its name. A node that is killed or fails is
-// restarted automatically, so that you can watch the effects of a crash or a full disk.
+// this binary. All log lines go to one file, and the terminal shows only a banner and later
+// problems. A node that is killed or fails is restarted automatically, so that you can watch the
+// effects of a crash or a full disk.
 #include <fcntl.h>
 #include <poll.h>
 #include <sys/file.h>
-#include <sys/prctl.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -20,13 +19,15 @@
 #include <fstream>
 #include <iostream>
 #include <optional>
+#include <sstream>
 
+#include "programs/dev/local_nodes.h"
 #include "programs/server/commands.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/supervisor.h"
 
 namespace quorate::server {
 namespace {
-
-using SteadyTime = std::chrono::steady_clock::time_point;
 
 constexpr std::string_view kDevHelp =
     R"(quorate dev [--nodes N] [--dir DIR] [--port-offset N] [--fresh] [--verbose]
@@ -41,7 +42,7 @@ next time.
   --port-offset N
                add N to each port, to run a second cluster
   --fresh      delete the data of earlier runs first
-  --verbose    print complete log lines
+  --verbose    print the nodes' whole log, which is also in DIR/dev.log
   --           pass all further flags to each node, as to 'quorate server'
 
 Node N serves HTTP on port 800N and Redis clients on port 700N.
@@ -54,9 +55,8 @@ two seconds.
 )";
 
 struct DevOptions {
-  int nodes = 0;  // 0: the number from an earlier run in `directory`, or else kNodes
-  int port_offset = 0;
-  std::string directory = "data/dev";
+  // A count of 0 stands for that of an earlier run in the directory, or else for kNodes.
+  LocalNodes nodes = {.count = 0, .directory = "data/dev"};
   bool fresh = false;
   bool verbose = false;
   Words server_arguments;
@@ -64,30 +64,15 @@ struct DevOptions {
 
 constexpr int kNodes = 3;
 constexpr int kNodesMax = 9;
-constexpr int kHttpPort = 8000;
-constexpr int kRespPort = 7000;
-constexpr int kRaftPort = 9000;
 constexpr int kPortOffsetMax = 50'000;
 
 // The signal that stops a node without a leadership transfer. SIGTERM would make each node hand its
 // groups to another one first, which is pointless when all nodes are stopping.
 constexpr int kStopSignal = SIGUSR1;
 
-struct NodeProcess {
-  explicit NodeProcess(int n) : number(n) {}
-
-  int number = 0;
-  pid_t pid = 0;
-  int output_fd = -1;        // read end of its log pipe
-  std::string partial_line;  // an incomplete log line
-  bool ready = false;
-  bool was_ready = false;   // was ready at least once, so its configuration is valid
-  bool has_exited = false;  // exited normally (stopped or removed), and is not restarted
-  std::optional<SteadyTime> restart_at;
-};
-
-volatile sig_atomic_t interrupts = 0;
-void on_interrupt(int) { interrupts = interrupts + 1; }
+constexpr Duration kRestartDelay = Duration::seconds(2);
+// The time after which a start that has not finished is reported.
+constexpr std::chrono::seconds kSlowStart(30);
 
 Status read_number(const std::string& flag, const std::string& text, std::pair<int, int> range,
                    int& number) {
@@ -110,11 +95,12 @@ Result<DevOptions> parse(const Words& words) {
       return Status(Code::kInvalidArgument, word + " needs a value");
     }
     if (word == "--nodes") {
-      RETURN_IF_ERROR(read_number(word, words[++i], {1, kNodesMax}, options.nodes));
+      RETURN_IF_ERROR(read_number(word, words[++i], {1, kNodesMax}, options.nodes.count));
     } else if (word == "--port-offset") {
-      RETURN_IF_ERROR(read_number(word, words[++i], {0, kPortOffsetMax}, options.port_offset));
+      RETURN_IF_ERROR(
+          read_number(word, words[++i], {0, kPortOffsetMax}, options.nodes.port_offset));
     } else if (word == "--dir") {
-      options.directory = words[++i];
+      options.nodes.directory = words[++i];
     } else if (word == "--fresh") {
       options.fresh = true;
     } else if (word == "--verbose") {
@@ -139,22 +125,18 @@ std::string format_node_count(int nodes) {
 Status resolve_node_count(DevOptions& options) {
   int stored_count = 0;
   if (!options.fresh) {
-    std::ifstream(options.directory + "/nodes") >> stored_count;
+    std::ifstream(options.nodes.directory + "/nodes") >> stored_count;
   }
-  if (stored_count != 0 && options.nodes != 0 && options.nodes != stored_count) {
-    return Status(Code::kInvalidArgument, options.directory + " has a cluster of " +
+  if (stored_count != 0 && options.nodes.count != 0 && options.nodes.count != stored_count) {
+    return Status(Code::kInvalidArgument, options.nodes.directory + " has a cluster of " +
                                               format_node_count(stored_count) +
                                               ": omit --nodes to keep using it, or delete it with "
                                               "--fresh, or choose another --dir");
   }
-  if (options.nodes == 0) {
-    options.nodes = stored_count != 0 ? stored_count : kNodes;
+  if (options.nodes.count == 0) {
+    options.nodes.count = stored_count != 0 ? stored_count : kNodes;
   }
   return Status::success();
-}
-
-std::string directory_of(const DevOptions& options, int node) {
-  return options.directory + "/node" + std::to_string(node);
 }
 
 // Deletes the node directories of earlier runs. Fails if a node is still running, which is detected
@@ -164,20 +146,21 @@ Status delete_node_directories(const DevOptions& options) {
   std::vector<int> locks;
   Status lock_status;
   for (int n = 1; n <= kNodesMax && lock_status.ok(); ++n) {
-    const std::string name = directory_of(options, n) + "/lock";
+    const std::string name = options.nodes.data_directory(n) + "/lock";
     const int lock = ::open(name.c_str(), O_RDWR | O_CLOEXEC);
     if (lock >= 0) {
       locks.push_back(lock);
       if (::flock(lock, LOCK_EX | LOCK_NB) != 0) {
-        lock_status = Status(Code::kUnavailable, "a cluster is running in " + options.directory +
-                                                     ": stop it first, or choose another --dir");
+        lock_status =
+            Status(Code::kUnavailable, "a cluster is running in " + options.nodes.directory +
+                                           ": stop it first, or choose another --dir");
       }
     }
   }
   for (int n = 1; n <= kNodesMax && lock_status.ok(); ++n) {
     std::error_code error;
-    if (std::filesystem::exists(directory_of(options, n) + "/lock", error)) {
-      std::filesystem::remove_all(directory_of(options, n), error);
+    if (std::filesystem::exists(options.nodes.data_directory(n) + "/lock", error)) {
+      std::filesystem::remove_all(options.nodes.data_directory(n), error);
     }
   }
   for (const int lock : locks) {
@@ -190,288 +173,76 @@ Status make_directories(const DevOptions& options) {
   if (options.fresh) {
     RETURN_IF_ERROR(delete_node_directories(options));
   }
-  for (int n = 1; n <= options.nodes; ++n) {
+  for (int n = 1; n <= options.nodes.count; ++n) {
     std::error_code error;
-    std::filesystem::create_directories(directory_of(options, n), error);
+    std::filesystem::create_directories(options.nodes.data_directory(n), error);
     if (error) {
       return Status(Code::kInternal,
-                    "cannot use " + directory_of(options, n) + ": " + error.message());
+                    "cannot use " + options.nodes.data_directory(n) + ": " + error.message());
     }
   }
-  std::ofstream(options.directory + "/nodes") << options.nodes << "\n";
+  std::ofstream(options.nodes.directory + "/nodes") << options.nodes.count << "\n";
   return Status::success();
 }
 
-Words arguments_of(int number, const DevOptions& options) {
-  const auto at = [&options](int base, int n) {
-    return "127.0.0.1:" + std::to_string(base + options.port_offset + n);
-  };
-  std::string nodes;
-  for (int n = 1; n <= options.nodes; ++n) {
-    if (n != 1) {
-      nodes += ",";
-    }
-    nodes += std::to_string(n) + "=" + at(kRaftPort, n) + ",http=" + at(kHttpPort, n);
-  }
-  const std::string digit = std::to_string(number);
-  Words words = {"quorate",         "server",
-                 "--node",          digit,
-                 "--data",          directory_of(options, number),
-                 "--http-listen",   at(kHttpPort, number),
-                 "--resp-listen",   at(kRespPort, number),
-                 "--raft-listen",   at(kRaftPort, number),
-                 "--cluster-nodes", nodes};
-  words.insert(words.end(), options.server_arguments.begin(), options.server_arguments.end());
-  return words;
+Words flags_of(int node, const DevOptions& options) {
+  Words flags = options.nodes.server_flags(node);
+  flags.insert(flags.end(), options.server_arguments.begin(), options.server_arguments.end());
+  return flags;
 }
 
-class DevCluster {
- public:
-  // `config` is the configuration of one of the nodes. It is used only for settings that all nodes
-  // share, such as TLS and access control.
-  DevCluster(DevOptions options, Config config)
-      : options_(std::move(options)), config_(std::move(config)) {
-    colours_ = isatty(STDOUT_FILENO) == 1;
-    for (int n = 1; n <= options_.nodes; ++n) {
-      children_.emplace_back(n);
+// Returns the word that runs `quorate` in a shell in the current directory.
+std::string quorate_command() {
+  namespace fs = std::filesystem;
+  const fs::path program = system::sibling_program("quorate");
+  std::error_code error;
+  std::istringstream path(system::inherited_environment()["PATH"]);
+  for (std::string folder; std::getline(path, folder, ':');) {
+    if (fs::equivalent(fs::path(folder) / "quorate", program, error)) {
+      return "quorate";
     }
   }
+  const fs::path relative = program.lexically_relative(fs::current_path(error));
+  std::string word = relative.has_parent_path() ? relative.string() : "./" + relative.string();
+  if (relative.empty() || word.starts_with("..")) {
+    word = program;
+  }
+  return word.find(' ') == std::string::npos ? word : "'" + word + "'";
+}
 
-  int run() {
-    for (NodeProcess& child : children_) {
-      start(child);
-    }
-    while (std::any_of(children_.begin(), children_.end(), [](const NodeProcess& child) {
-      return child.pid != 0 || child.restart_at.has_value();
-    })) {
-      poll_output();
-      reap();
-      if (interrupts > signals_sent_) {
-        stop_all();
-      }
-    }
-    std::cout << (failed_ ? "dev: stopped because a node failed\n" : "dev: stopped\n");
-    return failed_ ? 1 : 0;
+// The text that tells the user how to reach the cluster. `config` is that of any node.
+class Banner {
+ public:
+  Banner(const LocalNodes& nodes, const Config& config) : nodes_(nodes), config_(config) {}
+
+  [[nodiscard]] std::string addresses() const {
+    const std::string redis = config_.tls() ? "rediss://" : "redis://";
+    return "  Redis      " + redis + loopback_address(nodes_.redis_port(1)) +
+           other_ports(&LocalNodes::redis_port) + "\n  Console    " + url(1) +
+           other_ports(&LocalNodes::http_port) + "\n  HTTP API   " + url(1) + "/docs\n";
+  }
+
+  [[nodiscard]] std::string commands() const {
+    return "  redis-cli -p " + std::to_string(nodes_.redis_port(1)) + redis_cli_flags() +
+           " set greeting hello\n  curl " + curl_flags() + url(nodes_.count) +
+           "/v1/kv/greeting\n  " + quorate_command() + " cluster status" + quorate_flags() + "\n";
   }
 
  private:
-  void start(NodeProcess& child) {
-    std::array<int, 2> pipe_fds{};
-    if (pipe2(pipe_fds.data(), O_CLOEXEC) != 0) {
-      print_message("cannot make a pipe: " + std::string(std::strerror(errno)));
-      failed_ = true;
-      return;
-    }
-    child.restart_at.reset();
-    child.ready = false;
-    const Words words = arguments_of(child.number, options_);
-    child.pid = fork();
-    if (child.pid == 0) {
-      exec_server(words, pipe_fds[1]);
-    }
-    if (child.pid < 0) {
-      print_message("cannot start a node: " + std::string(std::strerror(errno)));
-      child.pid = 0;  // kill(-1) would signal every process of the user
-      failed_ = true;
-    }
-    ::close(pipe_fds[1]);
-    child.output_fd = pipe_fds[0];
-    fcntl(child.output_fd, F_SETFL, O_NONBLOCK);
+  [[nodiscard]] std::string url(int node) const {
+    return (config_.tls() ? "https://" : "http://") + loopback_address(nodes_.http_port(node));
   }
-
-  [[noreturn]] static void exec_server(const Words& words, int output_fd) {
-    // Each node gets its own process group, so that Ctrl-C reaches only this program, which then
-    // stops the nodes. If this program dies, they receive the stop signal from the kernel.
-    setpgid(0, 0);
-    prctl(PR_SET_PDEATHSIG, kStopSignal);
-    dup2(output_fd, STDOUT_FILENO);
-    dup2(output_fd, STDERR_FILENO);
-    std::vector<char*> argv;
-    for (const std::string& word : words) {
-      argv.push_back(const_cast<char*>(word.c_str()));
-    }
-    argv.push_back(nullptr);
-    execv("/proc/self/exe", argv.data());
-    _exit(127);
-  }
-
-  // Waits briefly for log output of the nodes and prints it. The timeout is short, so that the
-  // caller notices signals and exited nodes promptly.
-  void poll_output() {
-    std::vector<pollfd> poll_fds;
-    for (const NodeProcess& child : children_) {
-      if (child.output_fd >= 0) {
-        poll_fds.push_back({child.output_fd, POLLIN, 0});
-      }
-    }
-    // A node's pipe closes just before its process exits, so nothing wakes poll() for the exit
-    // itself. Use a shorter timeout while the nodes are stopping.
-    const bool stopping = signals_sent_ > 0;
-    poll(poll_fds.data(), poll_fds.size(), stopping ? 5 : 100);
-    for (NodeProcess& child : children_) {
-      read_lines(child);
-    }
-  }
-
-  void read_lines(NodeProcess& child) {
-    std::array<char, 16384> bytes;
-    while (child.output_fd >= 0) {
-      const ssize_t n = ::read(child.output_fd, bytes.data(), bytes.size());
-      if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
-        return;
-      }
-      if (n <= 0) {
-        ::close(child.output_fd);
-        child.output_fd = -1;
-        return;
-      }
-      child.partial_line.append(bytes.data(), static_cast<size_t>(n));
-      for (size_t end; (end = child.partial_line.find('\n')) != std::string::npos;) {
-        print_log_line(child, std::string_view(child.partial_line).substr(0, end));
-        child.partial_line.erase(0, end + 1);
-      }
-    }
-  }
-
-  // Prints a log line with the node's name and a shortened time, and watches for "ready". Example:
-  // "2026-01-31T12:00:00.123456Z info  ready node=1" -> "node1 | 12:00:00.123 info  ready node=1"
-  void print_log_line(NodeProcess& child, std::string_view line) {
-    static constexpr std::string_view kColours[] = {"\033[36m", "\033[32m", "\033[33m",
-                                                    "\033[35m", "\033[34m", "\033[96m",
-                                                    "\033[92m", "\033[93m", "\033[95m"};
-    const bool has_timestamp = line.size() > 28 && line[10] == 'T' && line[26] == 'Z';
-    std::string text(options_.verbose || !has_timestamp ? line : line.substr(28));
-    if (has_timestamp && !options_.verbose) {
-      text.insert(0, std::string(line.substr(11, 12)) + " ");
-    }
-    const std::string name = "node" + std::to_string(child.number);
-    if (colours_) {
-      const bool is_warning_or_error =
-          text.find(" warn ") != std::string::npos || text.find(" error ") != std::string::npos;
-      std::cout << kColours[child.number - 1] << name << " |\033[0m "
-                << (is_warning_or_error ? "\033[1m" + text + "\033[0m" : text) << "\n";
-    } else {
-      std::cout << name << " | " << text << "\n";
-    }
-    std::cout.flush();
-    port_taken_ |= line.find(std::strerror(EADDRINUSE)) != std::string_view::npos;
-    if (line.find(" info  ready ") != std::string_view::npos) {
-      child.ready = child.was_ready = true;
-      print_banner();
-    }
-  }
-
-  void reap() {
-    int status = 0;
-    for (pid_t pid; (pid = waitpid(-1, &status, WNOHANG)) > 0;) {
-      const auto child = std::find_if(children_.begin(), children_.end(),
-                                      [pid](const NodeProcess& each) { return each.pid == pid; });
-      if (child != children_.end()) {
-        child->pid = 0;
-        read_lines(*child);
-        on_child_exit(*child, status);
-      }
-    }
-    for (NodeProcess& child : children_) {
-      if (child.restart_at && std::chrono::steady_clock::now() >= *child.restart_at) {
-        start(child);
-      }
-    }
-  }
-
-  void on_child_exit(NodeProcess& child, int status) {
-    const std::string name = "node " + std::to_string(child.number);
-    if (signals_sent_ > 0) {
-      return;
-    }
-    const bool failed = WIFEXITED(status) && WEXITSTATUS(status) == kExitFailed;
-    // A node that fails before it was ever ready is probably misconfigured and is not restarted.
-    if (WIFSIGNALED(status) || (failed && child.was_ready)) {
-      print_message(
-          name +
-          (failed ? " failed" : " was killed by signal " + std::to_string(WTERMSIG(status))) +
-          "; restarting it in two seconds");
-      child.restart_at = std::chrono::steady_clock::now() + std::chrono::seconds(2);
-      return;
-    }
-    if (WEXITSTATUS(status) == kExitStopped) {
-      child.has_exited = true;
-      print_message(name + " has exited; the other nodes keep running");
-      return;
-    }
-    print_message(name + " ended with code " + std::to_string(WEXITSTATUS(status)) +
-                  "; stopping the rest");
-    if (port_taken_) {
-      print_message("if another cluster uses these ports, add --port-offset 10 --dir OTHER");
-    }
-    failed_ = true;
-    interrupts = interrupts + 1;
-  }
-
-  void stop_all() {
-    signals_sent_ = interrupts;
-    for (NodeProcess& child : children_) {
-      child.restart_at.reset();
-      if (child.pid != 0) {
-        kill(child.pid, signals_sent_ > 1 && !failed_ ? SIGKILL : kStopSignal);
-      }
-    }
-    if (signals_sent_ > 1 && !failed_) {
-      print_message("killing the nodes");
-    } else {
-      print_message("stopping; press ctrl-C again to kill the nodes");
-    }
-  }
-
-  void print_message(const std::string& text) {
-    std::cout << (colours_ ? "\033[1mdev: " + text + "\033[0m\n" : "dev: " + text + "\n");
-    std::cout.flush();
-  }
-
-  void print_banner() {
-    const bool all_ready =
-        std::all_of(children_.begin(), children_.end(),
-                    [](const NodeProcess& child) { return child.ready || child.has_exited; });
-    if (!all_ready || banner_printed_) {
-      return;
-    }
-    banner_printed_ = true;
-    print_message("ready: " + format_node_count(options_.nodes) + ". " +
-                  (config_.access_control ? "Access requires a user or token of the cluster"
-                                          : "Any local user can access the cluster") +
-                  "; no other machine can reach it.");
-    const std::string http_port = port(kHttpPort, 1);
-    const std::string url =
-        (config_.tls() ? "https://127.0.0.1:" : "http://127.0.0.1:") + http_port;
-    std::cout << "\n  console     " << url << "\n  HTTP        " << url << "/docs"
-              << ports(kHttpPort) << "\n  Redis       redis-cli -p " << port(kRespPort, 1)
-              << redis_cli_flags() << ports(kRespPort) << "\n  status      quorate cluster status"
-              << quorate_cli_flags() << "\n  write       quorate kv put greeting hello"
-              << quorate_cli_flags() << "\n  read        quorate kv get greeting"
-              << quorate_cli_flags() << "\n  by hand     curl " << curl_flags()
-              << "-X PUT -d hello " << url << "/v1/kv/greeting"
-              << "\n  data        " << options_.directory << "\n  stop        ctrl-C\n\n";
-    std::cout.flush();
-  }
-
-  // ---- commands and addresses for the user ------------------------------------------------------
-
-  [[nodiscard]] std::string port(int base, int number) const {
-    return std::to_string(base + options_.port_offset + number);
-  }
-  [[nodiscard]] std::string ports(int base) const {
-    const std::string last = std::to_string(options_.nodes);
-    if (options_.nodes == 1) {
+  [[nodiscard]] std::string other_ports(int (LocalNodes::*port)(int) const) const {
+    if (nodes_.count == 1) {
       return "";
     }
-    return "  (nodes 1-" + last + ": ports " + port(base, 1) + "-" + port(base, options_.nodes) +
-           ")";
+    return "    or any port up to " + std::to_string((nodes_.*port)(nodes_.count));
   }
   [[nodiscard]] bool needs_client_certificate() const { return config_.tls_clients == "required"; }
-  [[nodiscard]] std::string quorate_cli_flags() const {
+  [[nodiscard]] std::string quorate_flags() const {
     std::string flags;
-    if (options_.port_offset != 0) {
-      flags = " --node 127.0.0.1:" + port(kHttpPort, 1);
+    if (nodes_.port_offset != 0) {
+      flags = " --node " + loopback_address(nodes_.http_port(1));
     }
     if (config_.tls()) {
       flags += " --tls-authority " + config_.tls_authority;
@@ -479,26 +250,238 @@ class DevCluster {
     if (needs_client_certificate()) {
       flags += " --tls-certificate FILE --tls-key FILE";
     }
-    return flags + (config_.access_control ? " --token @FILE" : "");
+    return flags + (config_.access_control ? " --token @" + config_.access_root_token_file : "");
   }
   [[nodiscard]] std::string redis_cli_flags() const {
     return (config_.tls() ? " --tls --cacert " + config_.tls_authority : std::string()) +
-           (needs_client_certificate() ? " --cert FILE --key FILE" : "");
+           (needs_client_certificate() ? " --cert FILE --key FILE" : "") +
+           (config_.access_control ? " --no-auth-warning --pass \"" + root_token() + "\"" : "");
   }
   [[nodiscard]] std::string curl_flags() const {
     return (config_.tls() ? "--cacert " + config_.tls_authority + " " : std::string()) +
            (needs_client_certificate() ? "--cert FILE --key FILE " : "") +
-           (config_.access_control ? "-H 'Authorization: Bearer TOKEN' " : "");
+           (config_.access_control ? "-H \"Authorization: Bearer " + root_token() + "\" " : "");
+  }
+  [[nodiscard]] std::string root_token() const {
+    return "$(head -1 " + config_.access_root_token_file + ")";
+  }
+
+  const LocalNodes& nodes_;
+  const Config& config_;
+};
+
+class DevCluster {
+ public:
+  // `config` is the configuration of one of the nodes. It is used only for settings that all nodes
+  // share, such as TLS and access control.
+  DevCluster(DevOptions options, Config config)
+      : options_(std::move(options)),
+        config_(std::move(config)),
+        log_(log_path(), std::ios::app),
+        nodes_(static_cast<size_t>(options_.nodes.count)),
+        processes_(nodes_.size(), [this](size_t slot) { return launch(slot); }) {}
+
+  int run() {
+    for (size_t slot = 0; slot < nodes_.size(); ++slot) {
+      processes_.schedule_start(slot);
+    }
+    for (supervise(); processes_.is_active(); supervise()) {
+      wait_for_events();
+      for (size_t slot = 0; slot < nodes_.size(); ++slot) {
+        read_log(slot);
+      }
+      handle_signals();
+      if (!has_shown_banner_ && std::chrono::steady_clock::now() > slow_start_at_) {
+        slow_start_at_ = std::chrono::steady_clock::time_point::max();
+        print_message("the nodes are not ready yet; the reason is in " + log_path());
+      }
+    }
+    print_message(has_failed_ ? "stopped because a node failed; see " + log_path() : "stopped");
+    return has_failed_ ? 1 : 0;
+  }
+
+ private:
+  struct NodeState {
+    system::Descriptor output;  // the read end of its log pipe
+    std::string partial_line;
+    bool is_ready = false;
+    bool was_ready = false;    // was ready at least once, so its configuration is valid
+    bool has_stopped = false;  // exited normally (stopped or removed), and is not restarted
+  };
+
+  [[nodiscard]] static std::string name_of(size_t slot) {
+    return "node " + std::to_string(slot + 1);
+  }
+  [[nodiscard]] std::string log_path() const { return options_.nodes.directory + "/dev.log"; }
+
+  Result<system::Subprocess> launch(size_t slot) {
+    Result<system::Pipe> pipe = system::make_pipe();
+    RETURN_IF_ERROR(pipe);
+    fcntl(pipe->read.get(), F_SETFL, O_NONBLOCK);
+    nodes_[slot].output = std::move(pipe->read);
+    // Each node gets its own process group, so that Ctrl-C reaches only this program, which then
+    // stops the nodes. If this program dies, they receive the stop signal from the kernel.
+    return system::Subprocess::start(server_program(flags_of(static_cast<int>(slot) + 1, options_)),
+                                     {.input = system::kDevNull,
+                                      .output = pipe->write.get(),
+                                      .error_output = pipe->write.get(),
+                                      .has_own_group = true,
+                                      .parent_death_signal = kStopSignal});
+  }
+
+  // The timeout lets the caller restart a node on time.
+  void wait_for_events() const {
+    std::vector<pollfd> descriptors = {{signals_.fd(), POLLIN, 0},
+                                       {signals_.child_exit_fd(), POLLIN, 0}};
+    for (const NodeState& node : nodes_) {
+      descriptors.push_back({node.output.get(), POLLIN, 0});
+    }
+    poll(descriptors.data(), descriptors.size(), 100);
+  }
+
+  void supervise() {
+    signals_.clear_child_exits();
+    for (const auto& [slot, status] : processes_.poll()) {
+      read_log(slot);
+      nodes_[slot].is_ready = false;
+      if (processes_.is_stopping()) {
+        continue;
+      }
+      if (status.ok()) {
+        on_exit(slot, *status);
+      } else {
+        fail("cannot start " + name_of(slot) + ": " + status.status().message());
+      }
+    }
+  }
+
+  void on_exit(size_t slot, const system::ExitStatus& status) {
+    // A node that fails before it was ever ready is probably misconfigured and is not restarted.
+    if (status.signal != 0 || (status.code == kExitFailed && nodes_[slot].was_ready)) {
+      const std::string cause =
+          status.signal == 0 ? " failed" : " was killed by signal " + std::to_string(status.signal);
+      print_message(name_of(slot) + cause + "; restarting it in two seconds");
+      processes_.schedule_start(slot, kRestartDelay);
+    } else if (status.code == kExitStopped) {
+      nodes_[slot].has_stopped = true;
+      print_message(name_of(slot) + " has exited; the other nodes keep running");
+      show_banner_if_ready();
+    } else {
+      fail(name_of(slot) + " ended with code " + std::to_string(status.code));
+    }
+  }
+
+  void fail(const std::string& reason) {
+    print_message(reason + "; stopping the rest");
+    if (is_port_taken_) {
+      print_message("if another cluster uses these ports, add --port-offset 10 --dir OTHER");
+    }
+    has_failed_ = true;
+    processes_.stop(kStopSignal);
+  }
+
+  void handle_signals() {
+    if (signals_.drain().empty()) {
+      return;
+    }
+    const bool is_repeated = processes_.is_stopping();
+    print_message(is_repeated ? "killing the nodes"
+                              : "stopping; press Ctrl-C again to kill the nodes");
+    processes_.stop(is_repeated ? SIGKILL : kStopSignal);
+  }
+
+  // ---- output -----------------------------------------------------------------------------------
+
+  void read_log(size_t slot) {
+    NodeState& node = nodes_[slot];
+    std::array<char, 16384> bytes;
+    while (node.output.is_open()) {
+      const ssize_t count = ::read(node.output.get(), bytes.data(), bytes.size());
+      if (count < 0 && (errno == EAGAIN || errno == EINTR)) {
+        return;
+      }
+      if (count <= 0) {
+        return node.output.close();
+      }
+      node.partial_line.append(bytes.data(), static_cast<size_t>(count));
+      for (size_t end; (end = node.partial_line.find('\n')) != std::string::npos;) {
+        on_log_line(slot, std::string_view(node.partial_line).substr(0, end));
+        node.partial_line.erase(0, end + 1);
+      }
+    }
+  }
+
+  // A line looks like "2026-01-31T12:00:00.123456Z info  ready node=1", unless it comes from a
+  // crash or from a wrong flag.
+  void on_log_line(size_t slot, std::string_view line) {
+    const std::string prefix = "node" + std::to_string(slot + 1) + " | ";
+    log_ << prefix << line << std::endl;
+    const bool has_time = line.size() > 28 && line[10] == 'T' && line[26] == 'Z';
+    const std::string_view event = has_time ? line.substr(28) : line;
+    if (options_.verbose || !has_time) {
+      std::cout << prefix << line << std::endl;
+    } else if (is_problem(slot, event)) {
+      std::cout << prefix << line.substr(11, 8) << " " << event << std::endl;
+    }
+    is_port_taken_ |= line.find(std::strerror(EADDRINUSE)) != std::string_view::npos;
+    if (!event.starts_with("info  ready ")) {
+      return;
+    }
+    if (!std::exchange(nodes_[slot].is_ready, true) && has_shown_banner_) {
+      print_message(name_of(slot) + " is ready again");
+    }
+    nodes_[slot].was_ready = true;
+    show_banner_if_ready();
+  }
+
+  // The warnings of a node that starts or stops are expected, except those about the user's flags.
+  [[nodiscard]] bool is_problem(size_t slot, std::string_view event) const {
+    if (event.starts_with("warn  config ")) {
+      return slot == 0 && !nodes_[slot].was_ready;
+    }
+    return event.starts_with("error ") || (event.starts_with("warn ") && has_shown_banner_ &&
+                                           nodes_[slot].is_ready && !processes_.is_stopping());
+  }
+
+  void show_banner_if_ready() {
+    const auto is_starting = [](const NodeState& node) {
+      return !node.is_ready && !node.has_stopped;
+    };
+    if (has_shown_banner_ || processes_.is_stopping() || std::ranges::any_of(nodes_, is_starting)) {
+      return;
+    }
+    has_shown_banner_ = true;
+    print_message("ready: " + format_node_count(options_.nodes.count) + ". " +
+                  (config_.access_control ? "Access requires a user or token of the cluster"
+                                          : "Any local user can access the cluster") +
+                  "; no other machine can reach it.");
+    const Banner banner(options_.nodes, config_);
+    std::cout << "\n"
+              << banner.addresses() << "  Data       " << options_.nodes.directory
+              << "\n  Log        " << log_path() << "\n\nTry this in a second terminal:\n"
+              << banner.commands();
+    if (nodes_.size() >= 3 && processes_.pid(0) != 0) {
+      std::cout << "  kill -9 " << processes_.pid(0) << "    # node 1; the others keep serving\n";
+    }
+    std::cout << "\nCtrl-C stops the cluster.\n" << std::endl;
+  }
+
+  void print_message(const std::string& text) const {
+    std::cout << (is_terminal_ ? "\033[1mdev: " + text + "\033[0m" : "dev: " + text) << std::endl;
   }
 
   const DevOptions options_;
   const Config config_;
-  std::vector<NodeProcess> children_;
-  int signals_sent_ = 0;
-  bool colours_ = false;
-  bool banner_printed_ = false;
-  bool failed_ = false;
-  bool port_taken_ = false;
+  const bool is_terminal_ = isatty(STDOUT_FILENO) == 1;
+  const system::StopSignal signals_;
+  std::ofstream log_;
+  std::vector<NodeState> nodes_;
+  system::Supervisor processes_;
+  std::chrono::steady_clock::time_point slow_start_at_ =
+      std::chrono::steady_clock::now() + kSlowStart;
+  bool has_shown_banner_ = false;
+  bool has_failed_ = false;
+  bool is_port_taken_ = false;
 };
 
 }  // namespace
@@ -514,9 +497,7 @@ int dev_main(const Words& words) {
     std::cerr << "quorate: " << resolved.message() << "\n";
     return 2;
   }
-  Words first_node_arguments = arguments_of(1, *options);
-  first_node_arguments.erase(first_node_arguments.begin(), first_node_arguments.begin() + 2);
-  const Result<ConfigSources> sources = read_config_sources(std::move(first_node_arguments));
+  const Result<ConfigSources> sources = read_config_sources(flags_of(1, *options));
   const Result<Config> config =
       sources.ok() ? load_config(*sources) : Result<Config>(sources.status());
   if (!config.ok()) {
@@ -527,10 +508,6 @@ int dev_main(const Words& words) {
     std::cerr << "quorate: " << created.message() << "\n";
     return 1;
   }
-  struct sigaction action {};
-  action.sa_handler = on_interrupt;
-  sigaction(SIGINT, &action, nullptr);
-  sigaction(SIGTERM, &action, nullptr);
   return DevCluster(std::move(*options), *config).run();
 }
 

@@ -125,7 +125,7 @@ std::vector<TopLevelCommand> demo_commands() {
             {"--dir", "data directory"},
             {"--port-offset", "added to each port"},
             {"--fresh", "delete the data of earlier runs"},
-            {"--verbose", "all log lines"},
+            {"--verbose", "print the whole log"},
             {"--help", "show the help"}}}};
 }
 

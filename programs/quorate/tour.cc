@@ -24,6 +24,7 @@
 #include "programs/cli/commands.h"
 #include "programs/cli/requests.h"
 #include "programs/quorate/local_cluster.h"
+#include "programs/system/stop_signal.h"
 
 extern char** environ;
 
@@ -190,7 +191,8 @@ Result<FailoverResult> increment_through_failover(LocalCluster& cluster, const s
   FailoverResult failover;
   const auto begin = SteadyClock::now();
   auto end = begin + kBefore;
-  while ((failover.killed_node == 0 || SteadyClock::now() < end) && !BlockedSignals::is_pending()) {
+  while ((failover.killed_node == 0 || SteadyClock::now() < end) &&
+         !system::StopSignal::is_pending()) {
     const auto sent_at = SteadyClock::now();
     const Result<client::HttpResponse> response =
         http.call({.method = "POST",
@@ -219,18 +221,13 @@ constexpr int kKeyMillis = 200;  // interval of the check for signals while wait
 // caller's QUORATE_* variables are dropped, because they describe another cluster.
 Environment make_environment(const std::string& folder, const std::string& nodes,
                              bool owns_cluster) {
-  Environment environment;
-  for (char** each = environ; *each != nullptr; ++each) {
-    const std::string_view entry(*each);
-    const bool is_setting = entry.starts_with("QUORATE_");
-    if (!entry.starts_with("PATH=") && !entry.starts_with("QUORATE_NODES=") &&
-        !(is_setting && owns_cluster)) {
-      environment.emplace_back(entry);
-    }
+  Environment environment = system::inherited_environment();
+  if (owns_cluster) {
+    std::erase_if(environment, [](const auto& each) { return each.first.starts_with("QUORATE_"); });
   }
-  const char* const path = std::getenv("PATH");
-  environment.push_back("PATH=" + folder + ":" + (path == nullptr ? "/usr/bin:/bin" : path));
-  environment.push_back("QUORATE_NODES=" + nodes);
+  std::string& path = environment.try_emplace("PATH", "/usr/bin:/bin").first->second;
+  path = folder + ":" + path;
+  environment["QUORATE_NODES"] = nodes;
   return environment;
 }
 
@@ -300,7 +297,7 @@ class Tour {
       cluster_.emplace(folder_, make_environment(folder_, "", true));
       const auto begin = std::chrono::steady_clock::now();
       if (const Status started = cluster_->start(port_offset_); !started.ok()) {
-        return BlockedSignals::is_pending() || fail(started.message() + "\n");
+        return system::StopSignal::is_pending() || fail(started.message() + "\n");
       }
       const auto elapsed = std::chrono::steady_clock::now() - begin;
       nodes_ = cluster_->addresses();
@@ -386,7 +383,7 @@ class Tour {
     }
     const Status restarted = cluster_->restart_node(node);
     if (!restarted.ok()) {
-      return BlockedSignals::is_pending() || fail(restarted.message() + "\n");
+      return system::StopSignal::is_pending() || fail(restarted.message() + "\n");
     }
     cluster_->await_all_ready();
     return run_step({.text = "The killed node was restarted, and has caught up.",
@@ -441,7 +438,7 @@ class Tour {
     }
     const ProcessOutput output = run_shell_command(command, folder_, environment_, kCommandMax);
     context_.print(indented(output.text));
-    if (BlockedSignals::is_pending()) {
+    if (system::StopSignal::is_pending()) {
       return true;
     }
     if (output.code == step.code && output.text.find(step.expected_output) != std::string::npos) {
@@ -477,7 +474,7 @@ class Tour {
     return !should_stop();
   }
 
-  [[nodiscard]] bool should_stop() const { return has_quit_ || BlockedSignals::is_pending(); }
+  [[nodiscard]] bool should_stop() const { return has_quit_ || system::StopSignal::is_pending(); }
 
   // ---- output -----------------------------------------------------------------------------------
 
@@ -523,20 +520,25 @@ Result<std::optional<int>> read_port_offset(const Arguments& arguments) {
   return std::optional(offset);
 }
 
+ExitCode run_in_temporary_folder(CommandContext& context, std::optional<int> port_offset) {
+  const TemporaryFolder folder;
+  if (folder.path().empty()) {
+    return context.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
+  }
+  return Tour(context, folder.path(), port_offset).run() ? ExitCode::kDone : ExitCode::kRefused;
+}
+
 ExitCode tour(CommandContext& context) {
   const Result<std::optional<int>> port_offset = read_port_offset(context.arguments());
   if (!port_offset.ok()) {
     return context.fail(port_offset.status());
   }
-  const BlockedSignals blocked_signals;  // delays Ctrl-C until the nodes and their data are removed
-  const TemporaryFolder folder;
-  if (folder.path().empty()) {
-    return context.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
+  const system::StopSignal signals;  // delays Ctrl-C until the nodes and their data are removed
+  const ExitCode exit_code = run_in_temporary_folder(context, *port_offset);
+  for (const int number : signals.drain()) {
+    system::exit_by_signal(number);
   }
-  if (Tour(context, folder.path(), *port_offset).run()) {
-    return ExitCode::kDone;
-  }
-  return ExitCode::kRefused;
+  return exit_code;
 }
 
 constexpr FlagSpec kFlags[] = {

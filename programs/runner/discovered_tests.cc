@@ -10,13 +10,14 @@
 #include <iterator>
 
 #include "programs/runner/child.h"
+#include "programs/system/subprocess.h"
 
 namespace quorate::runner {
 
 Result<CapturedOutput> run_and_capture(const LaunchSpec& command) {
   ChildOptions options;
   options.words = command.words;
-  options.environment = environment_of(command, inherited_environment());
+  options.environment = environment_of(command, system::inherited_environment());
   options.stderr_mode = StderrMode::kInherited;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);

@@ -11,6 +11,8 @@
 
 #include "programs/runner/gtest_monitor.h"
 #include "programs/runner/process_pool.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 
 namespace quorate::runner {
 namespace {
@@ -87,11 +89,11 @@ TestProcessSpec shell(const std::string& script, Duration limit = Duration::seco
 }
 
 AttemptReport run(const TestProcessSpec& process) {
-  const SignalDescriptors signals;
+  const system::StopSignal signals;
   AttemptReport report;
   bool ended = false;
   ProcessPoolOptions options;
-  options.environment = inherited_environment();
+  options.environment = system::inherited_environment();
   options.signals = &signals;
   ProcessPool pool(options, [&](const ProcessEvent& event) {
     if (event.type == ProcessEvent::Type::kResult) {
@@ -118,9 +120,9 @@ TEST(process_execution, captures_all_output_and_the_exit_code_of_a_process) {
 }
 
 TEST(process_execution, a_delay_in_the_runner_does_not_shorten_the_duration_of_a_process) {
-  const SignalDescriptors signals;
+  const system::StopSignal signals;
   ProcessPoolOptions options;
-  options.environment = inherited_environment();
+  options.environment = system::inherited_environment();
   options.signals = &signals;
   // The process exits while the runner is busy with the output of another one.
   options.on_output = [](uint32_t, StdStreamKind, std::string_view) { usleep(300'000); };
@@ -164,9 +166,9 @@ TEST(process_execution, a_program_is_searched_in_the_path_of_its_own_environment
 }
 
 TEST(process_execution, detects_a_process_that_exits_while_signals_are_being_handled) {
-  const SignalDescriptors signals;
+  const system::StopSignal signals;
   ProcessPoolOptions options;
-  options.environment = inherited_environment();
+  options.environment = system::inherited_environment();
   options.signals = &signals;
   bool ended = false;
   ProcessPool pool(options, [&](const ProcessEvent& event) {
@@ -222,9 +224,9 @@ sleep 60 & wait
 )";
 
 TEST(process_execution, a_pytest_process_may_exit_by_itself_after_a_test_times_out) {
-  const SignalDescriptors signals;
+  const system::StopSignal signals;
   ProcessPoolOptions options;
-  options.environment = inherited_environment();
+  options.environment = system::inherited_environment();
   options.signals = &signals;
   std::vector<ProcessEvent> events;
   ProcessPool pool(options, [&](const ProcessEvent& event) { events.push_back(event); });

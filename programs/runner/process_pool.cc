@@ -95,7 +95,6 @@ ChildOptions ProcessPool::child_options(const LaunchSpec& command) const {
   options.folder = command.folder;
   options.input = command.input;
   options.environment = environment_of(command, options_.environment);
-  options.signal_mask = options_.signals->previous_mask();
   return options;
 }
 
@@ -203,7 +202,7 @@ void ProcessPool::run_once(Instant until) {
 
 void ProcessPool::wait(Instant until) const {
   // poll() ignores negative descriptors.
-  std::vector<pollfd> poll_fds = {{options_.signals->termination_fd(), POLLIN, 0},
+  std::vector<pollfd> poll_fds = {{options_.signals->fd(), POLLIN, 0},
                                   {options_.signals->child_exit_fd(), POLLIN, 0},
                                   {options_.wake_fd, POLLIN, 0}};
   const auto add = [&poll_fds](ProcessMonitor& monitor) {

@@ -17,13 +17,14 @@
 #include "programs/runner/monitor.h"
 #include "programs/runner/plan/process.h"
 #include "programs/runner/pytest_monitor.h"
+#include "programs/system/stop_signal.h"
 
 namespace quorate::runner {
 
 struct ProcessPoolOptions {
   Environment environment;  // inherited by all tests
   std::string folder;       // for temporary files
-  const SignalDescriptors* signals = nullptr;
+  const system::StopSignal* signals = nullptr;
   // Options for pytest processes. The field `slot` is ignored, because ProcessPool sets it.
   PytestOptions pytest = {};
   bool kills_daemons = false;  // kill the daemons that a pytest process leaves behind

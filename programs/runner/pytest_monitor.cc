@@ -13,6 +13,7 @@
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/plan/words.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::runner {
 
@@ -146,9 +147,9 @@ void enable_report_plugin(Environment& environment, const std::string& folder,
 Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
                                                             const PytestOptions& options,
                                                             OnEvent on_event) {
-  Result<Pipe> to_worker = make_pipe();
+  Result<system::Pipe> to_worker = system::make_pipe();
   RETURN_IF_ERROR(to_worker);
-  Result<Pipe> from_worker = make_pipe();
+  Result<system::Pipe> from_worker = system::make_pipe();
   RETURN_IF_ERROR(from_worker);
   Environment& environment = child.environment;
   const int read_fd = to_worker->read.get();
@@ -172,8 +173,8 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
   return monitor;
 }
 
-PytestMonitor::PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker,
-                             Descriptor from_worker)
+PytestMonitor::PytestMonitor(Child child, OnEvent on_event, system::Descriptor to_worker,
+                             system::Descriptor from_worker)
     : ProcessMonitor(std::move(child), std::move(on_event)),
       to_worker_(std::move(to_worker)),
       from_worker_(std::move(from_worker)) {}

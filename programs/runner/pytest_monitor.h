@@ -16,6 +16,7 @@
 #include <string_view>
 
 #include "programs/runner/monitor.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::runner {
 
@@ -74,7 +75,8 @@ class PytestMonitor : public ProcessMonitor {
   void end(ProcessExit process_exit, Instant now) override;
 
  private:
-  PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker, Descriptor from_worker);
+  PytestMonitor(Child child, OnEvent on_event, system::Descriptor to_worker,
+                system::Descriptor from_worker);
 
   void handle_output(std::string_view bytes, Instant now) override;
   bool read_messages(Instant now) override;
@@ -82,8 +84,8 @@ class PytestMonitor : public ProcessMonitor {
   void send(const boost::json::object& message) const;
   void send_next();
 
-  Descriptor to_worker_;
-  Descriptor from_worker_;
+  system::Descriptor to_worker_;
+  system::Descriptor from_worker_;
   // The ID of the test run. It is put into AttemptReport::group of the events that belong to no
   // test file, such as the process's log, so that the receiver can tell which run they belong to.
   std::string run_id_;

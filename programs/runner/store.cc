@@ -12,11 +12,11 @@
 #include <fstream>
 
 #include "base/text.h"
-#include "programs/runner/child.h"
 #include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/plan/result.h"
 #include "programs/runner/plan/words.h"
+#include "programs/system/files.h"
 
 namespace quorate::runner {
 
@@ -166,21 +166,10 @@ Status HistoryStore::record_results(const std::string& suite,
 Status HistoryStore::write(const std::string& name, std::string_view text) const {
   std::error_code error;
   fs::create_directories(folder_, error);
-  const fs::path path = fs::path(folder_) / name;
-  const fs::path temp_path = path.string() + ".part";
-  // Create the file with mode 0600 first, because it may contain the secret key of a run.
-  const Descriptor created(
-      open(temp_path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR));
-  std::ofstream file(temp_path, std::ios::binary | std::ios::trunc);
-  file.write(text.data(), static_cast<std::streamsize>(text.size()));
-  file.close();
-  if (file) {
-    fs::rename(temp_path, path, error);
-  }
-  if (!file || error) {
-    return Status(Code::kUnavailable, "cannot write " + path.string());
-  }
-  return Status();
+  // Only the owner may read the file, because it may contain the secret key of a run.
+  const Status status =
+      system::replace_file(fs::path(folder_) / name, text, {.mode = S_IRUSR | S_IWUSR});
+  return status.ok() ? status : Status(Code::kUnavailable, status.message());
 }
 
 std::vector<uint32_t> HistoryStore::run_numbers() const {

@@ -18,6 +18,7 @@
 #include "programs/server/join.h"
 #include "programs/server/supervisor.h"
 #include "programs/system/files.h"
+#include "programs/system/stop_signal.h"
 #include "server/access/certificates.h"
 #include "server/access/startup_files.h"
 #include "server/descriptor_budget.h"
@@ -140,29 +141,6 @@ Logger::Sink make_log_sink(const Config& config) {
   };
 }
 
-// Installs a handler for fatal signals. It lets node::CrashLoopGuard record which log entry was
-// being applied, so that a crash loop can be detected, and then raises the signal again.
-void intercept_fatal_signals() {
-  static std::array<struct sigaction, NSIG> previous;
-  // After a stack overflow, the handler needs an alternate stack. Install one, unless a sanitizer
-  // has already done so.
-  static std::array<char, 64 * 1024> memory;
-  if (stack_t stack{}; sigaltstack(nullptr, &stack) == 0 && stack.ss_flags == SS_DISABLE) {
-    stack = {.ss_sp = memory.data(), .ss_flags = 0, .ss_size = memory.size()};
-    (void)sigaltstack(&stack, nullptr);
-  }
-  struct sigaction action {};
-  action.sa_flags = SA_ONSTACK;
-  action.sa_handler = [](int signal) {
-    node::CrashLoopGuard::on_fatal_signal();
-    (void)sigaction(signal, &previous[signal], nullptr);
-    (void)raise(signal);
-  };
-  for (const int signal : {SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL}) {
-    (void)sigaction(signal, &action, &previous[signal]);
-  }
-}
-
 int run(Config config, const std::vector<std::string>& warnings) {
   os::start_background_purging();
   const os::Clock clock;
@@ -202,7 +180,8 @@ int run(Config config, const std::vector<std::string>& warnings) {
         runtime.stop(signal == SIGUSR1 ? NodeRuntime::PeerShutdown::kStopToo
                                        : NodeRuntime::PeerShutdown::kGoOn);
       });
-  intercept_fatal_signals();
+  // The guard records which log entry was being applied, so that a crash loop can be detected.
+  system::on_fatal_signal(node::CrashLoopGuard::on_fatal_signal);
   runtime.run();
   if (const Status& failure = runtime.failure(); !failure.ok()) {
     log.error("failed", {{"why", "the disk failed: " + failure.message()}});
@@ -331,7 +310,7 @@ int server_main(const Words& words) {
   if (const Status status = read_provisioning_spec(*config).status(); !status.ok()) {
     return report_config_error(status.message());
   }
-  os::ignore_broken_pipes();
+  system::ignore_broken_pipes();
   os::raise_descriptor_limit();
   // Only the owner may access new files, because the log and the snapshots contain all stored data.
   ::umask(S_IRWXG | S_IRWXO);

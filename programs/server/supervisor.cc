@@ -1,17 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/server/supervisor.h"
 
-#include <sys/prctl.h>
-#include <sys/wait.h>
-#include <unistd.h>
-
-#include <algorithm>
 #include <csignal>
 #include <optional>
 
 #include "listener/listener.h"
 #include "os/clock.h"
 #include "programs/server/commands.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/supervisor.h"
 #include "server/processes.h"
 
 namespace quorate::server {
@@ -33,134 +30,91 @@ Status check_ports(const Config& machine_config) {
   return Status::success();
 }
 
-class Supervisor {
+// Starts the processes of a machine, passes signals on to them, and decides about restarts.
+class MachineSupervisor {
  public:
-  Supervisor(const Config& machine_config, const Logger& log,
-             const std::function<int(Config)>& serve)
+  MachineSupervisor(const Config& machine_config, const Logger& log,
+                    const std::function<int(Config)>& serve)
       : machine_config_(machine_config),
         log_(log),
         serve_(serve),
-        children_(machine_config.processes) {
-    sigemptyset(&awaited_signals_);
-    for (const int signal : {SIGTERM, SIGINT, SIGUSR1, SIGHUP, SIGCHLD}) {
-      sigaddset(&awaited_signals_, signal);
-    }
-    std::signal(SIGCHLD, SIG_DFL);  // waitpid() fails if SIGCHLD is ignored
-    sigprocmask(SIG_BLOCK, &awaited_signals_, &original_mask_);
-  }
+        children_(machine_config.processes, [this](size_t process) { return launch(process); }) {}
 
   int run() {
-    for (uint32_t process = 0; process < children_.size(); ++process) {
-      if (const Config config = config_of_process(machine_config_, process); was_removed(config)) {
-        std::string advice;
-        if (process != 0) {
-          advice = "; to run it as a new node, delete " + config.data + " and restart";
-        }
-        log_.info(
-            "process",
-            {{"node", config.node},
-             {"what", "the node was removed from the cluster, so it is not started" + advice}});
-        children_[process].start_at.reset();
+    for (size_t process = 0; process < machine_config_.processes; ++process) {
+      if (was_removed(config_of(process))) {
+        log_removed(process);
+      } else {
+        children_.schedule_start(process);
       }
     }
-    const auto is_active = [](const Child& child) { return child.pid > 0 || child.start_at; };
-    while (std::ranges::any_of(children_, is_active)) {
-      for (uint32_t process = 0; process < children_.size(); ++process) {
-        if (children_[process].start_at.value_or(Instant::never()) <= clock_.now()) {
-          start(process);
-        }
-      }
-      const timespec pause{.tv_sec = 0, .tv_nsec = kRestartPause.nanos() / 4};
-      if (const int signal = sigtimedwait(&awaited_signals_, nullptr, &pause); signal == SIGCHLD) {
-        reap();
-      } else if (signal > 0) {
-        forward_signal(signal);
+    for (poll(); children_.is_active(); poll()) {
+      const std::optional<system::ReceivedSignal> received = signals_.wait(kRestartPause / 4);
+      if (received.has_value() && received->number == SIGHUP) {
+        children_.signal_all(SIGHUP);
+      } else if (received.has_value()) {
+        children_.stop(received->number);
       }
     }
-    return code_;
+    return exit_code_;
   }
 
  private:
-  struct Child {
-    pid_t pid = 0;
-    std::optional<Instant> start_at = Instant();
-  };
-
-  void start(uint32_t process) {
-    const pid_t supervisor = getpid();
-    const pid_t pid = fork();
-    if (pid != 0) {
-      children_[process] = {pid, pid > 0 ? std::nullopt : std::optional(next_restart_time())};
-      return;
-    }
-    // The child gets its own process group, so that it receives Ctrl-C only once, forwarded by the
-    // supervisor. A second signal would make the child exit without transferring its leaderships.
-    setpgid(0, 0);
-    prctl(PR_SET_PDEATHSIG, SIGKILL);
-    // Ignore SIGHUP, which would kill the child, until the node installs its handler.
-    std::signal(SIGHUP, SIG_IGN);
-    sigprocmask(SIG_SETMASK, &original_mask_, nullptr);
-    // prctl() makes the kernel kill this child when the supervisor dies. If the supervisor has died
-    // before that call, no signal will come, so exit now.
-    _exit(getppid() == supervisor ? serve_(config_of_process(machine_config_, process))
-                                  : kExitFailed);
+  [[nodiscard]] Config config_of(size_t process) const {
+    return config_of_process(machine_config_, static_cast<uint32_t>(process));
   }
 
-  void reap() {
-    int status = 0;
-    for (pid_t pid = 0; (pid = waitpid(-1, &status, WNOHANG)) > 0;) {
-      const auto child = std::ranges::find(children_, pid, &Child::pid);
-      if (child != children_.end()) {
-        child->pid = 0;
-        on_child_exit(static_cast<uint32_t>(child - children_.begin()), status);
-      }
+  [[nodiscard]] Result<system::Subprocess> launch(size_t process) const {
+    // In its own process group, the child receives Ctrl-C only once, from this process. A second
+    // signal would make it exit without transferring its leaderships. SIGHUP would kill it until
+    // the node has installed its handler.
+    return system::Subprocess::fork([this, process] { return serve_(config_of(process)); },
+                                    {.has_own_group = true, .ignored_signals = {SIGHUP}});
+  }
+
+  void log_removed(size_t process) const {
+    const Config config = config_of(process);
+    std::string text = "the node was removed from the cluster, so it is not started";
+    if (process != 0) {
+      text += "; to run it as a new node, delete " + config.data + " and restart";
+    }
+    log_.info("process", {{"node", config.node}, {"what", text}});
+  }
+
+  void poll() {
+    for (const auto& [process, status] : children_.poll()) {
+      on_exit(process, status.ok() ? *status : system::ExitStatus{.code = kExitFailed});
     }
   }
 
-  void on_child_exit(uint32_t process, int status) {
-    const bool was_killed = WIFSIGNALED(status);
-    const int code = was_killed ? kExitFailed : WEXITSTATUS(status);
-    if (is_stopping_ || code == kExitStopped) {
+  void on_exit(size_t process, const system::ExitStatus& status) {
+    const bool was_killed = status.signal != 0;
+    const int code = was_killed ? kExitFailed : status.code;
+    if (children_.is_stopping() || code == kExitStopped) {
       return;
     }
-    const uint32_t node = config_of_process(machine_config_, process).node;
+    const uint32_t node = config_of(process).node;
     const bool never_ran =
         process == 0 && !was_killed && clock_.now() - started_at_ < kStartupPeriod;
     if (code != kExitFailed || never_ran) {
       log_.error("process", {{"node", node}, {"code", code}, {"what", "all processes stop"}});
-      code_ = code;
-      return forward_signal(SIGTERM);
+      exit_code_ = code;
+      return children_.stop(SIGTERM);
     }
     log_.warning("process", {{"node", node},
-                             {was_killed ? "signal" : "code", was_killed ? WTERMSIG(status) : code},
+                             {was_killed ? "signal" : "code", was_killed ? status.signal : code},
                              {"what", "the process has exited, and starts again in a second"}});
-    children_[process].start_at = next_restart_time();
+    children_.schedule_start(process, kRestartPause);
   }
-
-  void forward_signal(int signal) {
-    is_stopping_ = is_stopping_ || signal != SIGHUP;
-    for (Child& child : children_) {
-      if (child.pid > 0) {
-        kill(child.pid, signal);
-      }
-      if (is_stopping_) {
-        child.start_at.reset();
-      }
-    }
-  }
-
-  [[nodiscard]] Instant next_restart_time() const { return clock_.now() + kRestartPause; }
 
   const Config& machine_config_;
   const Logger& log_;
   const std::function<int(Config)>& serve_;
   const os::Clock clock_;
   const Instant started_at_ = clock_.now();
-  std::vector<Child> children_;
-  sigset_t awaited_signals_;
-  sigset_t original_mask_;
-  bool is_stopping_ = false;
-  int code_ = kExitStopped;
+  const system::StopSignal signals_{{SIGTERM, SIGINT, SIGUSR1, SIGHUP}};
+  system::Supervisor children_;
+  int exit_code_ = kExitStopped;
 };
 
 }  // namespace
@@ -171,7 +125,7 @@ int supervise(const Config& machine_config, const Logger& log,
     log.error("failed", {{"why", status.message()}});
     return kExitFailed;
   }
-  return Supervisor(machine_config, log, serve).run();
+  return MachineSupervisor(machine_config, log, serve).run();
 }
 
 }  // namespace quorate::server

@@ -4,7 +4,6 @@
 #include <poll.h>
 #include <signal.h>
 #include <sys/resource.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -14,6 +13,8 @@
 #include <memory>
 
 #include "base/mutant.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/subprocess.h"
 
 namespace quorate::sim {
 namespace {
@@ -28,60 +29,43 @@ double seconds_since(WallClock::time_point begin) {
   return std::chrono::duration<double>(WallClock::now() - begin).count();
 }
 
-void write_all(int fd, const std::string& text) {
-  for (size_t done = 0; done < text.size();) {
-    const ssize_t n = ::write(fd, text.data() + done, text.size() - done);
-    if (n <= 0) {
-      return;
-    }
-    done += static_cast<size_t>(n);
-  }
-}
-
 // One simulation in a child process, and its output so far.
 class SimulationProcess {
  public:
   SimulationProcess(const SimulationPlan& plan, uint64_t seed, const RunnerOptions& options)
       : plan_(plan), seed_(seed) {
-    int pipe_fds[2];
-    ASSERT(::pipe(pipe_fds) == 0);
-    std::fflush(nullptr);
-    child_ = ::fork();
-    ASSERT(child_ >= 0);
-    if (child_ == 0) {
-      ::close(pipe_fds[0]);
-      // The child's error output, such as a failed assertion, becomes part of the report.
-      ::dup2(pipe_fds[1], STDERR_FILENO);
+    Result<system::Pipe> pipe = system::make_pipe();
+    ASSERT(pipe.ok());
+    const auto simulate = [&] {
       // Limit CPU time rather than wall time, so that a simulation that is merely slow on a busy
       // machine is not mistaken for an endless loop.
       const rlimit limit{options.cpu_seconds_max, options.cpu_seconds_max + 1};
       ASSERT(::setrlimit(RLIMIT_CPU, &limit) == 0);
       set_mutant(options.mutant);
-      const SimulationReport report = run_simulation(plan, seed);
-      write_all(pipe_fds[1], std::string(1, '\0') + encode(report));
-      ::_exit(0);
-    }
-    ::close(pipe_fds[1]);
-    fd_ = pipe_fds[0];
+      system::write_all(STDERR_FILENO, std::string(1, '\0') + encode(run_simulation(plan, seed)));
+      return 0;
+    };
+    // The child's error output, such as a failed assertion, becomes part of the report.
+    Result<system::Subprocess> child =
+        system::Subprocess::fork(simulate, {.error_output = pipe->write.get()});
+    ASSERT(child.ok());
+    child_ = std::move(*child);
+    output_ = std::move(pipe->read);
   }
-  SimulationProcess(const SimulationProcess&) = delete;
-  SimulationProcess& operator=(const SimulationProcess&) = delete;
-  ~SimulationProcess() { ::close(fd_); }
 
-  [[nodiscard]] int fd() const { return fd_; }
-  void kill() { ::kill(child_, SIGKILL); }
+  [[nodiscard]] int fd() const { return output_.get(); }
+  void kill() { child_.signal(SIGKILL); }
   // Reads the output that the child has written so far. Returns false at EOF.
   bool read_output() {
     char buffer[65536];
-    const ssize_t n = ::read(fd_, buffer, sizeof buffer);
+    const ssize_t n = ::read(fd(), buffer, sizeof buffer);
     if (n > 0) {
       text_.append(buffer, static_cast<size_t>(n));
     }
     return n > 0;
   }
   SimulationReport finish() {
-    int status = 0;
-    ::waitpid(child_, &status, 0);
+    const system::ExitStatus status = child_.join();
     SimulationReport report;
     const size_t separator = text_.find('\0');
     if (separator != std::string::npos && decode(text_.substr(separator + 1), report)) {
@@ -90,7 +74,7 @@ class SimulationProcess {
     report = SimulationReport{};
     report.plan = plan_.name;
     report.seed = seed_;
-    const bool hit_cpu_limit = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
+    const bool hit_cpu_limit = status.signal == SIGXCPU;
     if (hit_cpu_limit) {
       report.failure = "exceeded its CPU time limit";
     } else {
@@ -102,8 +86,8 @@ class SimulationProcess {
  private:
   const SimulationPlan& plan_;
   uint64_t seed_;
-  pid_t child_ = 0;
-  int fd_ = -1;
+  system::Subprocess child_;
+  system::Descriptor output_;
   std::string text_;
 };
 

@@ -12,6 +12,7 @@
 #include <iostream>
 #include <sstream>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "clients/http/http_client.h"
 #include "programs/stream/connectors/cluster/cluster_table_connector.h"
@@ -19,6 +20,7 @@
 #include "programs/stream/flink/translate.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
+#include "programs/system/stop_signal.h"
 
 namespace {
 
@@ -26,6 +28,7 @@ using quorate::stream::Job;
 
 constexpr int kFailed = 1;
 constexpr int kUsage = 2;
+constexpr uint64_t kMemoryBytesMin = 1 << 20;  // less is probably a number without its unit
 
 constexpr std::string_view kHelp = R"(Runs SQL over streams of events, on this machine.
 
@@ -208,12 +211,11 @@ std::string parse_options(const std::vector<std::string>& words, Options& option
       return words[i - 1] + " must be a number above 0, not " + value;
     }
   }
-  const auto bytes = quorate::stream::parse_memory_size(memory);
-  options.worker.memory_bytes = bytes.value_or(0);
-  if (bytes || memory.empty()) {
+  options.worker.memory_bytes = quorate::parse_size(memory).value_or(0);
+  if (memory.empty() || options.worker.memory_bytes >= kMemoryBytesMin) {
     return "";
   }
-  return "--memory must be a size such as 512MB or 4GB, not " + memory;
+  return "--memory must be a size of at least 1MB, such as 512MB or 4GB, not " + memory;
 }
 
 int export_state(Options options) {
@@ -234,11 +236,12 @@ int run_worker(quorate::stream::WorkerOptions options) {
     (void)::gethostname(host, sizeof(host) - 1);
     options.name = std::string(host) + "-" + std::to_string(::getpid());
   }
+  const quorate::system::GracefulStop stop;
   const auto worker = quorate::stream::Worker::make(options);
   if (!worker.ok()) {
     return fail(worker.status());
   }
-  const quorate::Status status = (*worker)->run();
+  const quorate::Status status = (*worker)->run(stop);
   if (!status.ok()) {
     return fail(status);
   }

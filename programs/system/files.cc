@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/system/files.h"
 
+#include <fcntl.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
+#include <filesystem>
+
+#include "programs/system/descriptor.h"
 
 namespace quorate::system {
 namespace {
@@ -99,15 +103,22 @@ Status write_file(std::FILE* file, std::string_view bytes, const std::string& pa
   return Status::success();
 }
 
-Result<AtomicFileWriter> AtomicFileWriter::open(const std::string& path) {
+Result<AtomicFileWriter> AtomicFileWriter::open(const std::string& path,
+                                                const ReplaceOptions& options) {
   struct stat file_stat {};
-  const bool exists = ::stat(path.c_str(), &file_stat) == 0;
   AtomicFileWriter writer;
   writer.path_ = path;
-  writer.temp_path_ = !exists || S_ISREG(file_stat.st_mode) ? path + ".part" : "";
-  Result<File> file = create_file(writer.temp_path_.empty() ? path : writer.temp_path_);
-  RETURN_IF_ERROR(file);
-  writer.file_ = std::move(*file);
+  writer.is_durable_ = options.is_durable;
+  if (::stat(path.c_str(), &file_stat) != 0 || S_ISREG(file_stat.st_mode)) {
+    writer.temp_path_ = path + std::string(options.temp_suffix);
+    (void)::unlink(writer.temp_path_.c_str());  // a leftover would keep its own permissions
+  }
+  const std::string& name = writer.temp_path_.empty() ? path : writer.temp_path_;
+  const int opened = ::open(name.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, options.mode);
+  writer.file_.reset(opened < 0 ? nullptr : ::fdopen(opened, "wb"));
+  if (writer.file_ == nullptr) {
+    return write_error(name);
+  }
   return writer;
 }
 
@@ -118,11 +129,40 @@ AtomicFileWriter::~AtomicFileWriter() {
 }
 
 Status AtomicFileWriter::finish() {
-  const bool is_written = std::fflush(file_.get()) == 0;
-  if (!is_written || (!temp_path_.empty() && std::rename(temp_path_.c_str(), path_.c_str()) != 0)) {
+  const bool must_sync = is_durable_ && !temp_path_.empty();
+  if (std::fflush(get()) != 0 || (must_sync && ::fsync(::fileno(get())) != 0)) {
     return write_error(path_);
   }
+  if (!temp_path_.empty()) {
+    RETURN_IF_ERROR(publish_file(temp_path_, path_));
+  }
   file_.reset();
+  if (must_sync) {
+    return sync_path(std::filesystem::path(path_).parent_path());
+  }
+  return Status::success();
+}
+
+Status replace_file(const std::string& path, std::string_view bytes,
+                    const ReplaceOptions& options) {
+  Result<AtomicFileWriter> file = AtomicFileWriter::open(path, options);
+  RETURN_IF_ERROR(file);
+  RETURN_IF_ERROR(file->write(bytes));
+  return file->finish();
+}
+
+Status publish_file(const std::string& source, const std::string& target) {
+  if (std::rename(source.c_str(), target.c_str()) != 0) {
+    return write_error(target);
+  }
+  return Status::success();
+}
+
+Status sync_path(const std::string& path) {
+  const Descriptor file(::open(path.empty() ? "." : path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!file.is_open() || ::fsync(file.get()) != 0) {
+    return write_error(path);
+  }
   return Status::success();
 }
 

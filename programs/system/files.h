@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reads and writes the files that users name on the command line. If the path is a directory, or
-// the disk fails, the error names the path and the reason. A read error is never mistaken for the
-// end of the file.
+// Reads, writes and replaces files. If the path is a directory, or the disk fails, the error names
+// the path and the reason. A read error is never mistaken for the end of the file.
 //
 // A failed read returns kNotFound, and a failed write returns kInvalidArgument. The exception is a
 // failure for which a retry may help, such as a full disk: it returns kUnavailable.
@@ -13,6 +12,8 @@
 #include <string_view>
 
 #include "base/status.h"
+
+#include <sys/types.h>
 
 namespace quorate::system {
 
@@ -47,24 +48,44 @@ class LineReader {
 // sending the request, so that a bad path is reported before the request takes effect.
 [[nodiscard]] Result<File> create_file(const std::string& path);
 [[nodiscard]] Status write_file(std::FILE* file, std::string_view bytes, const std::string& path);
+
+struct ReplaceOptions {
+  mode_t mode = 0666;       // permissions of the new file, before the umask
+  bool is_durable = false;  // the new file survives a power cut once it has its name
+  std::string_view temp_suffix = ".part";
+};
+
 // AtomicFileWriter writes to a temporary file, which finish() renames to the given path. An
 // existing file thus stays intact until the new one is complete. A path that is not a regular file
 // (a pipe, /dev/stdout) is written directly.
 class AtomicFileWriter {
  public:
-  [[nodiscard]] static Result<AtomicFileWriter> open(const std::string& path);
+  [[nodiscard]] static Result<AtomicFileWriter> open(const std::string& path,
+                                                     const ReplaceOptions& options = {});
   AtomicFileWriter() = default;
   AtomicFileWriter(AtomicFileWriter&&) = default;
   AtomicFileWriter& operator=(AtomicFileWriter&&) = default;
   ~AtomicFileWriter();
   [[nodiscard]] std::FILE* get() const { return file_.get(); }
+  [[nodiscard]] const std::string& temp_path() const { return temp_path_; }
+  [[nodiscard]] Status write(std::string_view bytes) { return write_file(get(), bytes, path_); }
   [[nodiscard]] Status finish();
 
  private:
   File file_;
   std::string path_;
+  bool is_durable_ = false;
   std::string temp_path_;  // the temporary name; empty if the file is written directly
 };
+
+// Replaces a file atomically by one with these contents.
+[[nodiscard]] Status replace_file(const std::string& path, std::string_view bytes,
+                                  const ReplaceOptions& options = {});
+// Gives a complete file its final name. It serves files that are written in several steps, which
+// may span a restart; all others use AtomicFileWriter.
+[[nodiscard]] Status publish_file(const std::string& source, const std::string& target);
+// Syncs a file or a directory. The empty path is the current directory.
+[[nodiscard]] Status sync_path(const std::string& path);
 
 // Returns the Status for a failed write to `path`, with the reason from errno.
 [[nodiscard]] Status write_error(const std::string& path);

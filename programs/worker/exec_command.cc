@@ -20,6 +20,9 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "programs/runner/process_pool.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 #include "programs/worker/commands.h"
 #include "programs/worker/live_output_reader.h"
 #include "programs/worker/payload.h"
@@ -82,7 +85,6 @@ using runner::TaskUpdate;
 
 constexpr int kTimedOut = 124;  // as in timeout(1)
 constexpr int kNotRun = 125;    // the command did not run, or its outcome is unknown
-constexpr int kBySignal = 128;
 // The cluster keeps the record of a finished command for this long.
 constexpr Duration kKeepCommand = Duration::seconds(600);
 constexpr Duration kWaitForCommand = Duration::seconds(5);
@@ -134,18 +136,11 @@ struct RemoteTask {
 // command. The first signal cancels the command; a second signal exits this process immediately.
 class KeepAliveThread {
  public:
-  KeepAliveThread(const client::Options& options, const NewRun& run) : run_(run) {
-    sigemptyset(&awaited_signals_);
-    for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
-      sigaddset(&awaited_signals_, number);
-    }
-    sigprocmask(SIG_BLOCK, &awaited_signals_, nullptr);
-    thread_ = std::thread([this, options] { watch(options); });
-  }
+  KeepAliveThread(const client::Options& options, const NewRun& run)
+      : run_(run), thread_([this, options] { watch(options); }) {}
   ~KeepAliveThread() {
     is_stopping_ = true;
-    // The thread sleeps in sigtimedwait(), so a signal is needed to wake it.
-    pthread_kill(thread_.native_handle(), SIGPIPE);
+    signals_.interrupt_wait();
     thread_.join();
   }
   KeepAliveThread(const KeepAliveThread&) = delete;
@@ -153,7 +148,10 @@ class KeepAliveThread {
 
   [[nodiscard]] int signal() const { return signal_; }
   // Cancels the command because the reader of our output has closed the pipe.
-  void stop_for_broken_pipe() { pthread_kill(thread_.native_handle(), SIGHUP); }
+  void stop_for_broken_pipe() {
+    has_broken_pipe_ = true;
+    signals_.interrupt_wait();
+  }
 
  private:
   void cancel(client::Options options) {
@@ -162,22 +160,24 @@ class KeepAliveThread {
     if (!status.ok() && status.code() != Code::kNotFound) {
       constexpr std::string_view kWhy =
           "quorate: the cluster does not respond; it will cancel the command itself\n";
-      (void)write_all(STDERR_FILENO, kWhy);
-      _exit(kBySignal + signal_);
+      (void)system::write_all(STDERR_FILENO, kWhy);
+      _exit(system::kExitBySignal + signal_);
     }
   }
 
   void watch(const client::Options& options) {
     TaskClient client(options);
     const Instant started_at = ProcessPool::now();
-    const timespec pause = {kRenewCommand.millis() / 1'000, 0};
     while (!is_stopping_) {
-      const int number = sigtimedwait(&awaited_signals_, nullptr, &pause);
+      int number = signals_.wait(kRenewCommand).value_or(system::ReceivedSignal()).number;
+      if (has_broken_pipe_.exchange(false)) {
+        number = SIGHUP;
+      }
       if (is_stopping_) {
         return;
       }
       if (number > 0 && signal_ != 0) {
-        _exit(kBySignal + number);
+        _exit(system::kExitBySignal + number);
       }
       if (number > 0) {
         signal_ = number;
@@ -191,8 +191,9 @@ class KeepAliveThread {
   }
 
   const NewRun& run_;
-  sigset_t awaited_signals_ = {};
+  const system::StopSignal signals_;
   std::atomic<int> signal_ = 0;
+  std::atomic<bool> has_broken_pipe_ = false;
   std::atomic<bool> is_stopping_ = false;
   std::thread thread_;
 };
@@ -206,8 +207,9 @@ class RemoteExecution {
         client_(context.client_options()),
         keep_alive_(context.client_options(), remote.run),
         live_(remote.key, true, [this](runner::StdStreamKind stream, std::string_view bytes) {
-          if (!write_all(stream == runner::StdStreamKind::kOutput ? STDOUT_FILENO : STDERR_FILENO,
-                         bytes)) {
+          if (!system::write_all(
+                  stream == runner::StdStreamKind::kOutput ? STDOUT_FILENO : STDERR_FILENO,
+                  bytes)) {
             keep_alive_.stop_for_broken_pipe();
           }
         }) {}
@@ -217,7 +219,7 @@ class RemoteExecution {
     if (submitted.code() == Code::kUnknownOutcome) {
       (void)client_.cancel(remote_.run, "the client received no response to its submission").ok();
       return keep_alive_.signal() != 0
-                 ? kBySignal + keep_alive_.signal()
+                 ? system::kExitBySignal + keep_alive_.signal()
                  : fail("the outcome is unknown, so the command may still run: " +
                         submitted.message());
     }
@@ -246,7 +248,7 @@ class RemoteExecution {
       if (!events.ok()) {
         const bool is_transient = info_of(events.status().code()).retry != RetrySafety::kNo;
         if (keep_alive_.signal() != 0) {
-          return kBySignal + keep_alive_.signal();
+          return system::kExitBySignal + keep_alive_.signal();
         }
         if (!is_transient || ProcessPool::now() - last_response_at > kOutageMax) {
           return fail(events.status().message());
@@ -353,7 +355,7 @@ class RemoteExecution {
     const RemainingOutput rest =
         remaining_output(details.ok() && details->report ? details->report->output : std::string(),
                          latest_update_.output_size, printed_bytes);
-    (void)write_all(STDOUT_FILENO, rest.text);
+    (void)system::write_all(STDOUT_FILENO, rest.text);
     if (rest.missing_bytes > 0 || !details.ok()) {
       print_message((details.ok() ? std::to_string(rest.missing_bytes) + " bytes"
                                   : std::string("The last bytes")) +
@@ -379,7 +381,7 @@ class RemoteExecution {
       if (keep_alive_.signal() == 0) {
         return fail("the command was cancelled");
       }
-      return kBySignal + keep_alive_.signal();
+      return system::kExitBySignal + keep_alive_.signal();
     }
     if (has_unread_stdin()) {
       print_message("standard input was not forwarded to the command; use --stdin to forward it");

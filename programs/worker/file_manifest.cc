@@ -15,8 +15,8 @@
 #include "base/text.h"
 #include "clients/http/json_bytes.h"
 #include "programs/cli/requests.h"
-#include "programs/runner/child.h"
 #include "programs/runner/fields.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::worker {
 
@@ -108,7 +108,7 @@ Result<FileManifest> parse_manifest(std::string_view text) {
 }
 
 std::string digest_of_file(const std::string& path, uint64_t size) {
-  const runner::Descriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  const system::Descriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> hash_context(EVP_MD_CTX_new(),
                                                                         EVP_MD_CTX_free);
   if (!file.is_open() || EVP_DigestInit_ex(hash_context.get(), EVP_sha256(), nullptr) != 1) {

@@ -11,8 +11,9 @@
 #include <sstream>
 #include <utility>
 
-#include "programs/runner/child.h"
 #include "programs/runner/glob.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/files.h"
 
 namespace quorate::worker {
 
@@ -55,25 +56,21 @@ Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile
   std::error_code error;
   fs::create_directories(path.parent_path(), error);
   // Download to a temporary name, and rename only after the digest has been verified.
-  const std::string temp_path = path.string() + ".quorate-part";
-  std::ofstream out(temp_path, std::ios::binary | std::ios::trunc);
-  for (uint64_t offset = 0; offset < file.size && out;) {
+  Result<system::AtomicFileWriter> out =
+      system::AtomicFileWriter::open(path, {.temp_suffix = ".quorate-part"});
+  bool is_written = out.ok();
+  for (uint64_t offset = 0; offset < file.size && is_written;) {
     const Result<std::string> chunk =
         worker.call("read " + std::to_string(offset) + " " + file.path);
     if (!chunk.ok() || chunk->size() <= kPieceMark.size()) {
       break;
     }
     const uint64_t size = std::min<uint64_t>(chunk->size() - kPieceMark.size(), file.size - offset);
-    out << std::string_view(*chunk).substr(kPieceMark.size(), size);
+    is_written = out->write(std::string_view(*chunk).substr(kPieceMark.size(), size)).ok();
     offset += size;
   }
-  out.close();
-  const bool is_intact = out && digest_of_file(temp_path) == file.digest;
-  if (is_intact) {
-    fs::rename(temp_path, path, error);
-  }
-  if (!is_intact || error) {
-    fs::remove(temp_path, error);
+  if (!is_written || std::fflush(out->get()) != 0 ||
+      digest_of_file(out->temp_path()) != file.digest || !out->finish().ok()) {
     return Status(Code::kUnavailable, "cannot copy " + file.path);
   }
   digests_[path] = file.digest;
@@ -264,7 +261,7 @@ Status FileSender::send_contents(const PskStream& worker, const Files& files,
     if (missing.erase(file.digest) == 0) {
       continue;
     }
-    const runner::Descriptor content(open(file.path.c_str(), O_RDONLY | O_CLOEXEC));
+    const system::Descriptor content(open(file.path.c_str(), O_RDONLY | O_CLOEXEC));
     std::string bytes(std::min<uint64_t>(file.size, kMessageBytes), '\0');
     // An empty file is sent as one empty piece.
     for (uint64_t offset = 0; offset == 0 || offset < file.size;) {

@@ -25,6 +25,9 @@
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/words.h"
 #include "programs/runner/process_pool.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 #include "programs/worker/file_sender.h"
 #include "programs/worker/fleet_plan.h"
 #include "programs/worker/options.h"
@@ -352,8 +355,7 @@ class FleetDriver {
                   lister_->handle_event(event);
                 }
               }),
-        client_(with_retry_warning(client_options_),
-                runner::SignalDescriptors::has_pending_termination) {}
+        client_(with_retry_warning(client_options_), system::StopSignal::is_pending) {}
 
   FleetRunResult run() {
     if (options_.pytest) {
@@ -393,7 +395,7 @@ class FleetDriver {
  private:
   [[nodiscard]] runner::ProcessPoolOptions pool_options() const {
     runner::ProcessPoolOptions pool_options;
-    pool_options.environment = runner::inherited_environment();
+    pool_options.environment = system::inherited_environment();
     pool_options.folder = options_.folder;
     pool_options.signals = &signals_;
     pool_options.wake_fd = wake_fd_.get();
@@ -723,10 +725,8 @@ class FleetDriver {
   bool cancel_in_cluster(const std::string& reason) {
     client::Options options = client_options_;
     options.timeout = kCancelTimeout;
-    const Status status = TaskClient(options, runner::SignalDescriptors::has_pending_termination)
-                              .cancel(run_, reason);
-    if (!status.ok() && status.code() != Code::kNotFound &&
-        !runner::SignalDescriptors::has_pending_termination()) {
+    const Status status = TaskClient(options, system::StopSignal::is_pending).cancel(run_, reason);
+    if (!status.ok() && status.code() != Code::kNotFound && !system::StopSignal::is_pending()) {
       display_.print("The cluster does not respond. It will cancel the run itself within " +
                      std::to_string(kAbsenceMax.millis() / 60'000) + " minutes.\n");
     }
@@ -735,7 +735,7 @@ class FleetDriver {
 
   // A call that was aborted by a signal is treated as an interrupt, not as an error.
   void fail(const Status& status) {
-    if (runner::SignalDescriptors::has_pending_termination()) {
+    if (system::StopSignal::is_pending()) {
       handle_signals();
       return;
     }
@@ -839,8 +839,8 @@ class FleetDriver {
   const Instant started_at_;
   ProgressDisplay display_;
   // Declared before the members that start threads, so that those threads inherit its signal mask.
-  runner::SignalDescriptors signals_;
-  const runner::Descriptor wake_fd_;
+  system::StopSignal signals_;
+  const system::Descriptor wake_fd_;
   std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
   ProcessPool pool_;

@@ -5,7 +5,6 @@
 #include <sched.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -17,6 +16,9 @@
 
 #include "programs/runner/glob.h"
 #include "programs/runner/process_pool.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/files.h"
+#include "programs/system/subprocess.h"
 #include "programs/worker/output_store.h"
 #include "programs/worker/project.h"
 
@@ -108,19 +110,12 @@ Status mount_error(int error) {
 
 // Creates the namespaces in which tasks see the run's files at the client's paths. A child process
 // creates the namespaces and the mounts. The child must stay alive until this process has opened
-// the namespaces through /proc, so it blocks on the `lifeline` pipe.
-Result<std::vector<runner::Descriptor>> create_mount_namespace(
+// the namespaces through /proc, so it waits to be killed.
+Result<std::vector<system::Descriptor>> create_mount_namespace(
     const std::vector<MountPoint>& mounts, const std::string& scratch) {
-  Result<runner::Pipe> result = runner::make_pipe();
+  Result<system::Pipe> result = system::make_pipe();
   RETURN_IF_ERROR(result);
-  Result<runner::Pipe> lifeline = runner::make_pipe();
-  RETURN_IF_ERROR(lifeline);
-  const pid_t process = fork();
-  if (process < 0) {
-    return mount_error(errno);
-  }
-  if (process == 0) {
-    lifeline->write.close();
+  const Result<system::Subprocess> process = system::Subprocess::fork([&] {
     int error = 0;
     if (!enter_new_namespace()) {
       error = errno;
@@ -135,17 +130,16 @@ Result<std::vector<runner::Descriptor>> create_mount_namespace(
       }
     }
     (void)!write(result->write.get(), &error, sizeof(error));
-    char byte = 0;
-    (void)!read(lifeline->read.get(), &byte, 1);
-    _exit(0);
-  }
+    return pause();
+  });
+  RETURN_IF_ERROR(process);
   result->write.close();  // so that read() returns if the child dies
   int error = EIO;
   (void)!read(result->read.get(), &error, sizeof(error));
-  std::vector<runner::Descriptor> namespaces;
+  std::vector<system::Descriptor> namespaces;
   for (const char* const name : {"user", "mnt"}) {
-    const std::string path = "/proc/" + std::to_string(process) + "/ns/" + name;
-    runner::Descriptor namespace_fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+    const std::string path = "/proc/" + std::to_string(process->pid()) + "/ns/" + name;
+    system::Descriptor namespace_fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
     struct stat child_stat = {};
     struct stat own_stat = {};
     const bool is_new = fstat(namespace_fd.get(), &child_stat) == 0 &&
@@ -156,8 +150,6 @@ Result<std::vector<runner::Descriptor>> create_mount_namespace(
       namespaces.push_back(std::move(namespace_fd));
     }
   }
-  lifeline->write.close();
-  waitpid(process, nullptr, 0);
   if (error != 0) {
     return mount_error(error);
   }
@@ -174,7 +166,7 @@ std::string to_host_path(const std::vector<MountPoint>& mounts, const std::strin
   return path;
 }
 
-std::vector<std::string> nsenter_command(const std::vector<runner::Descriptor>& namespaces) {
+std::vector<std::string> nsenter_command(const std::vector<system::Descriptor>& namespaces) {
   const std::string fd_folder = "/proc/" + std::to_string(getpid()) + "/fd/";
   std::vector<std::string> words = {"nsenter"};
   if (namespaces.size() > 1) {
@@ -201,7 +193,7 @@ constexpr size_t kVerifiedMax = 100'000;
 
 // Returns false and sets errno if the bytes were not written.
 bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) {
-  const runner::Descriptor file(::open(path.c_str(), O_CREAT | O_WRONLY | O_CLOEXEC, kContentMode));
+  const system::Descriptor file(::open(path.c_str(), O_CREAT | O_WRONLY | O_CLOEXEC, kContentMode));
   ssize_t count = -1;
   if (file.is_open()) {
     count = pwrite(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
@@ -364,7 +356,7 @@ std::string UploadedInputs::read(const std::string& run, const std::string& path
   if (!fd_folder.starts_with(tree_of(run) + "/")) {
     return "";
   }
-  const runner::Descriptor file(::open(fd_folder.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
+  const system::Descriptor file(::open(fd_folder.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
   std::string bytes(kReadPieceBytes, '\0');
   const ssize_t count = pread(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
   bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
@@ -460,7 +452,7 @@ Status UploadedInputs::store_chunk(const std::string& name, const FileChunk& chu
     fs::remove(temp_path, error);
     return reject_digest_mismatch(name, chunk.digest);
   }
-  fs::rename(temp_path, path_of(chunk.digest), error);
+  RETURN_IF_ERROR(system::publish_file(temp_path, path_of(chunk.digest)));
   all.erase(missing);
   return Status::success();
 }
@@ -495,9 +487,9 @@ void UploadedInputs::finish(const std::string& name, const FileManifest& manifes
   for (size_t at = 0; at < manifest.roots.size(); ++at) {
     mounts.push_back({manifest.roots[at], tree_of(name) + "/" + std::to_string(at)});
   }
-  Result<std::vector<runner::Descriptor>> namespaces =
+  Result<std::vector<system::Descriptor>> namespaces =
       copied.ok() ? create_mount_namespace(mounts, tree_of(name) + "/view")
-                  : Result<std::vector<runner::Descriptor>>(copied);
+                  : Result<std::vector<system::Descriptor>>(copied);
   {
     const std::lock_guard lock(mutex_);
     if (const auto run = runs_.find(name); run != runs_.end()) {
@@ -518,7 +510,7 @@ void UploadedInputs::finish(const std::string& name, const FileManifest& manifes
 }
 
 void UploadedInputs::set_namespaces(const std::string& name,
-                                    Result<std::vector<runner::Descriptor>> namespaces) {
+                                    Result<std::vector<system::Descriptor>> namespaces) {
   const std::lock_guard lock(mutex_);
   const auto run = runs_.find(name);
   if (run != runs_.end()) {
@@ -527,7 +519,7 @@ void UploadedInputs::set_namespaces(const std::string& name,
     if (namespaces.ok()) {
       run->second.namespaces = std::move(*namespaces);
     } else {
-      run->second.namespaces = std::vector<runner::Descriptor>();
+      run->second.namespaces = std::vector<system::Descriptor>();
     }
   }
 }

@@ -20,7 +20,7 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "programs/runner/child.h"
+#include "programs/system/descriptor.h"
 #include "programs/worker/file_manifest.h"
 
 namespace quorate::worker {
@@ -35,7 +35,7 @@ struct MountPoint {
 // its user namespace (if one was needed) and its mount namespace, in the order in which a process
 // must enter them. The namespaces exist as long as a descriptor or a process refers to them.
 // `scratch` is an unused path prefix for temporary mount points.
-[[nodiscard]] Result<std::vector<runner::Descriptor>> create_mount_namespace(
+[[nodiscard]] Result<std::vector<system::Descriptor>> create_mount_namespace(
     const std::vector<MountPoint>& mounts, const std::string& scratch);
 
 // Translates an absolute path as tests see it, inside the mount namespace with `mounts`, to the
@@ -46,7 +46,7 @@ struct MountPoint {
 // Returns the start of an nsenter command line that runs a command inside `namespaces`. The caller
 // must append the working directory and then the command.
 [[nodiscard]] std::vector<std::string> nsenter_command(
-    const std::vector<runner::Descriptor>& namespaces);
+    const std::vector<system::Descriptor>& namespaces);
 
 class UploadedInputs {
  public:
@@ -100,7 +100,7 @@ class UploadedInputs {
     std::string key;
     State state = State::kMissing;
     std::string error = {};
-    std::vector<runner::Descriptor> namespaces = {};
+    std::vector<system::Descriptor> namespaces = {};
     int digest_mismatches = 0;  // how often an uploaded file did not match its digest
     Instant last_message_at = {};
     Instant used_at = {};
@@ -125,7 +125,7 @@ class UploadedInputs {
   void finish(const std::string& name, const FileManifest& manifest);
   // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If
   // `namespaces` is an error, marks them as failed instead.
-  void set_namespaces(const std::string& name, Result<std::vector<runner::Descriptor>> namespaces);
+  void set_namespaces(const std::string& name, Result<std::vector<system::Descriptor>> namespaces);
   [[nodiscard]] Status copy_files(const std::string& name, const FileManifest& manifest) const;
 
   const std::string cache_folder_;

@@ -14,6 +14,9 @@
 #include <utility>
 
 #include "programs/runner/process_pool.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/files.h"
+#include "programs/system/stop_signal.h"
 
 namespace quorate::worker {
 
@@ -133,19 +136,19 @@ void AttemptJournal::append(const std::string& lines) {
 }
 
 Status AttemptJournal::rewrite() {
-  const std::string temp_path = path_ + ".part";
-  runner::Descriptor file(
-      ::open(temp_path.c_str(), O_CREAT | O_TRUNC | O_WRONLY | O_APPEND | O_CLOEXEC, kJournalMode));
   std::string lines = journal_header();
   for (const auto& [attempt, text] : unacknowledged_) {
     lines.append(text.empty() ? kBegan : kResult).append(text.empty() ? attempt : text) += '\n';
   }
-  const bool is_written =
-      ::write(file.get(), lines.data(), lines.size()) == static_cast<ssize_t>(lines.size());
-  if (!is_written || std::rename(temp_path.c_str(), path_.c_str()) != 0) {
-    return Status(Code::kUnavailable,
-                  "cannot write " + path_ + ": " + std::string(std::strerror(errno)));
+  Result<system::AtomicFileWriter> writer =
+      system::AtomicFileWriter::open(path_, {.mode = kJournalMode});
+  RETURN_IF_ERROR(writer);
+  system::Descriptor file(::fcntl(::fileno(writer->get()), F_DUPFD_CLOEXEC, 0));
+  if (!file.is_open()) {
+    return system::write_error(path_);
   }
+  RETURN_IF_ERROR(writer->write(lines));
+  RETURN_IF_ERROR(writer->finish());
   file_ = std::move(file);
   size_ = lines.size();
   return Status::success();
@@ -207,9 +210,9 @@ ClusterLink::~ClusterLink() {
 }
 
 Status ClusterLink::start() {
-  TaskClient client(options_);
+  TaskClient client(options_, system::StopSignal::is_pending);
   Status status = register_again(client, 0);
-  while (!status.ok() && is_transient(status)) {
+  while (!status.ok() && is_transient(status) && !system::StopSignal::is_pending()) {
     log_("waiting for the cluster: " + status.message());
     sleep_for(kPause * 5);
     status = register_again(client, 0);

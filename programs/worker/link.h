@@ -23,7 +23,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/runner/child.h"
+#include "programs/system/descriptor.h"
 #include "programs/worker/task_client.h"
 
 namespace quorate::worker {
@@ -59,7 +59,7 @@ class AttemptJournal {
   [[nodiscard]] Status rewrite();
 
   std::string path_;
-  runner::Descriptor file_;
+  system::Descriptor file_;
   uint64_t size_ = 0;
   // The unacknowledged attempts. The value is the result as JSON, or empty while the attempt runs.
   std::map<std::string, std::string> unacknowledged_;

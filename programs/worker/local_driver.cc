@@ -10,6 +10,8 @@
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/words.h"
 #include "programs/runner/process_pool.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 #include "programs/worker/pytest_controller.h"
 #include "programs/worker/terminal.h"
 
@@ -115,7 +117,7 @@ class LocalDriver {
 
   [[nodiscard]] runner::ProcessPoolOptions pool_options() const {
     runner::ProcessPoolOptions pool_options;
-    pool_options.environment = runner::inherited_environment();
+    pool_options.environment = system::inherited_environment();
     pool_options.folder = options_.folder;
     pool_options.signals = &signals_;
     pool_options.pytest.workers = run_.slots();
@@ -231,7 +233,7 @@ class LocalDriver {
   const DriverOptions& options_;
   const Instant started_at_;
   ProgressDisplay display_;
-  runner::SignalDescriptors signals_;
+  system::StopSignal signals_;
   ProcessPool pool_;
   std::optional<PytestController> controller_;
   Instant deadline_;

@@ -15,10 +15,12 @@
 #include <cstring>
 #include <utility>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "programs/runner/plan/tracker.h"
 #include "programs/runner/plan/words.h"
 #include "programs/runner/process_pool.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::worker {
 namespace {
@@ -181,18 +183,14 @@ constexpr std::string_view kContentsRequest = "contents ";
 using Addresses = std::unique_ptr<addrinfo, void (*)(addrinfo*)>;
 
 // Resolves "host:port", with an IPv6 address in brackets.
-Addresses resolve(const std::string& address, int type) {
-  const size_t colon = std::min(address.rfind(':'), address.size());
-  std::string host = address.substr(0, colon);
-  if (host.starts_with("[") && host.ends_with("]")) {
-    host = host.substr(1, host.size() - 2);
-  }
-  const std::string port = address.substr(std::min(colon + 1, address.size()));
+Addresses resolve(const std::string& text, int type) {
+  const Address address = parse_address(text).value_or(Address());
   addrinfo hints = {};
   hints.ai_socktype = type;
   hints.ai_flags = AI_PASSIVE | AI_NUMERICSERV;
   addrinfo* found = nullptr;
-  if (getaddrinfo(host.c_str(), port.c_str(), &hints, &found) != 0) {
+  if (getaddrinfo(address.host.c_str(), std::to_string(address.port).c_str(), &hints, &found) !=
+      0) {
     found = nullptr;
   }
   return {found, [](addrinfo* each) {
@@ -203,7 +201,7 @@ Addresses resolve(const std::string& address, int type) {
 }
 
 // Returns the local host and port of a socket.
-std::pair<std::string, std::string> local_address_of(int socket) {
+Address local_address_of(int socket) {
   sockaddr_storage address = {};
   socklen_t size = sizeof(address);
   std::array<char, NI_MAXHOST> host = {};
@@ -214,8 +212,9 @@ std::pair<std::string, std::string> local_address_of(int socket) {
                   NI_NUMERICHOST | NI_NUMERICSERV) != 0) {
     return {};
   }
-  const bool has_colons = std::strchr(host.data(), ':') != nullptr;
-  return {has_colons ? "[" + std::string(host.data()) + "]" : host.data(), port.data()};
+  Address local = {host.data()};
+  (void)parse_whole_number(port.data(), local.port);
+  return local;
 }
 
 // Run numbers become part of file paths, so only digits are accepted.
@@ -226,17 +225,17 @@ bool is_number(std::string_view text) {
 
 }  // namespace
 
-std::string local_host_for_peer(const std::string& node) {
+std::string local_address_for_peer(const std::string& node) {
   const Addresses found = resolve(node, SOCK_DGRAM);
   for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
     // Connecting a UDP socket sends nothing; it only selects the route.
-    const runner::Descriptor probe(
+    const system::Descriptor probe(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
     if (probe.is_open() && connect(probe.get(), each->ai_addr, each->ai_addrlen) == 0) {
-      return local_address_of(probe.get()).first;
+      return Address{local_address_of(probe.get()).host, 0}.text();
     }
   }
-  return "127.0.0.1";
+  return "127.0.0.1:0";
 }
 
 Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& address,
@@ -245,23 +244,23 @@ Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& add
                                                           PytestSessions& sessions) {
   const Addresses found = resolve(address, SOCK_STREAM);
   for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
-    runner::Descriptor listener(
+    system::Descriptor listener(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
     const int on = 1;
     (void)setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
     if (bind(listener.get(), each->ai_addr, each->ai_addrlen) == 0 &&
         listen(listener.get(), kReadersMax) == 0) {
-      const std::string port = local_address_of(listener.get()).second;
-      const std::string host = address.substr(0, address.rfind(':'));
+      Address bound = *parse_address(address);
+      bound.port = local_address_of(listener.get()).port;
       return std::unique_ptr<OutputServer>(
-          new OutputServer(std::move(listener), host + ":" + port, outputs, inputs, sessions));
+          new OutputServer(std::move(listener), bound.text(), outputs, inputs, sessions));
     }
   }
   return Status(Code::kUnavailable, "cannot listen at " + address +
                                         (found ? ": " + std::string(std::strerror(errno)) : ""));
 }
 
-OutputServer::OutputServer(runner::Descriptor listener, std::string address, OutputStore& outputs,
+OutputServer::OutputServer(system::Descriptor listener, std::string address, OutputStore& outputs,
                            UploadedInputs& inputs, PytestSessions& sessions)
     : listener_(std::move(listener)),
       address_(std::move(address)),
@@ -288,7 +287,7 @@ void OutputServer::accept_loop() {
     if (poll(&poll_fd, 1, kPollTimeoutMillis) <= 0) {
       continue;
     }
-    runner::Descriptor connection(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
+    system::Descriptor connection(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
     if (!connection.is_open()) {
       continue;
     }
@@ -311,7 +310,7 @@ uint64_t OutputServer::add_unauthenticated(int socket) {
     unauthenticated_.erase(unauthenticated_.begin());
   }
   unauthenticated_.emplace(++connection_count_,
-                           runner::Descriptor(fcntl(socket, F_DUPFD_CLOEXEC, 0)));
+                           system::Descriptor(fcntl(socket, F_DUPFD_CLOEXEC, 0)));
   return connection_count_;
 }
 
@@ -329,7 +328,7 @@ std::string OutputServer::key_of(const std::string& run) const {
   return key;
 }
 
-void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
+void OutputServer::serve(system::Descriptor connection, uint64_t number) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
     (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketTimeout, sizeof(kSocketTimeout));
   }

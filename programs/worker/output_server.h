@@ -17,6 +17,7 @@
 #include <thread>
 
 #include "base/status.h"
+#include "programs/system/descriptor.h"
 #include "programs/worker/inputs.h"
 #include "programs/worker/output_store.h"
 #include "programs/worker/psk_stream.h"
@@ -94,17 +95,17 @@ class OutputServer {
   [[nodiscard]] const std::string& address() const { return address_; }
 
  private:
-  OutputServer(runner::Descriptor listener, std::string address, OutputStore& outputs,
+  OutputServer(system::Descriptor listener, std::string address, OutputStore& outputs,
                UploadedInputs& inputs, PytestSessions& sessions);
   void accept_loop();
   [[nodiscard]] uint64_t add_unauthenticated(int socket);
-  void serve(runner::Descriptor connection, uint64_t number);
+  void serve(system::Descriptor connection, uint64_t number);
   void serve(const PskStream& client);
   [[nodiscard]] std::string key_of(const std::string& run) const;
   void send_output(const PskStream& client, std::string_view request);
   [[nodiscard]] Result<std::string> respond(const std::string& run, std::string_view request);
 
-  const runner::Descriptor listener_;
+  const system::Descriptor listener_;
   const std::string address_;
   OutputStore& outputs_;
   UploadedInputs& inputs_;
@@ -117,12 +118,12 @@ class OutputServer {
   std::mutex mutex_;              // guards the two fields below
   // A dup() of each connection that has not completed the TLS handshake, oldest first. The copy
   // lets the accepting thread shut down the oldest connection when there are too many.
-  std::map<uint64_t, runner::Descriptor> unauthenticated_;
+  std::map<uint64_t, system::Descriptor> unauthenticated_;
   uint64_t connection_count_ = 0;
   std::thread thread_;
 };
 
-// Returns this machine's address on the interface that leads to `node` (host:port).
-[[nodiscard]] std::string local_host_for_peer(const std::string& node);
+// Returns this machine's address on the interface that leads to `node`, with port 0.
+[[nodiscard]] std::string local_address_for_peer(const std::string& node);
 
 }  // namespace quorate::worker

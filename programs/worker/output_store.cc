@@ -9,6 +9,8 @@
 #include <filesystem>
 #include <vector>
 
+#include "programs/system/descriptor.h"
+
 namespace quorate::worker {
 namespace {
 
@@ -63,7 +65,7 @@ void OutputStore::write(const std::string& batch, runner::StdStreamKind stream,
     return;
   }
   if (!output.file.is_open()) {  // created lazily: most tests write nothing
-    output.file = runner::Descriptor(
+    output.file = system::Descriptor(
         ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOnlyForOwner));
   }
   std::string chunk;
@@ -149,7 +151,7 @@ std::optional<OutputStore::OutputChunk> OutputStore::read(const std::string& bat
       return chunk;
     }
   }
-  const runner::Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  const system::Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
   if (!file.is_open()) {
     return std::nullopt;
   }

@@ -18,6 +18,7 @@
 #include <string_view>
 
 #include "programs/runner/child.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::worker {
 
@@ -49,7 +50,7 @@ class OutputStore {
  private:
   struct OpenOutput {
     std::string path;
-    runner::Descriptor file = {};
+    system::Descriptor file = {};
     bool has_frames = false;
     uint64_t written = 0;  // bytes from the processes, without frame headers
     uint64_t size = 0;     // size of the file

@@ -12,6 +12,9 @@
 #include <cstring>
 #include <utility>
 
+#include "base/parse.h"
+#include "programs/system/descriptor.h"
+
 namespace quorate::worker {
 namespace {
 
@@ -74,7 +77,7 @@ void set_socket_timeout(int socket, Duration timeout) {
 // A connected socket. While `cancel_registration` is held, another thread can abort blocking calls
 // on the socket (see SocketCanceller).
 struct ConnectedSocket {
-  runner::Descriptor socket;
+  system::Descriptor socket;
   std::shared_ptr<void> cancel_registration;
 };
 
@@ -83,22 +86,22 @@ struct ConnectedSocket {
 Result<ConnectedSocket> connect_to(
     const std::string& address, Duration timeout,
     const std::function<std::shared_ptr<void>(int)>& register_socket) {
-  const size_t colon = std::min(address.rfind(':'), address.size());
-  std::string host = address.substr(0, colon);
-  if (host.starts_with("[") && host.ends_with("]")) {
-    host = host.substr(1, host.size() - 2);
+  const std::optional<Address> parsed = parse_address(address);
+  if (!parsed.has_value()) {
+    return unreachable_error(address, "the address is not host:port");
   }
   addrinfo hints = {};
   hints.ai_socktype = SOCK_STREAM;
   addrinfo* found = nullptr;
-  const std::string port = address.substr(std::min(colon + 1, address.size()));
-  if (const int error = getaddrinfo(host.c_str(), port.c_str(), &hints, &found); error != 0) {
+  const std::string port = std::to_string(parsed->port);
+  if (const int error = getaddrinfo(parsed->host.c_str(), port.c_str(), &hints, &found);
+      error != 0) {
     return unreachable_error(address, gai_strerror(error));
   }
   const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);
   int error = 0;
   for (const addrinfo* each = found; each != nullptr; each = each->ai_next) {
-    runner::Descriptor new_socket(
+    system::Descriptor new_socket(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
     set_socket_timeout(new_socket.get(), timeout);
     std::shared_ptr<void> registration = register_socket(new_socket.get());
@@ -116,7 +119,7 @@ std::string run_number_of(std::string_view attempt) {
   return std::string(attempt.substr(0, attempt.find('-')));
 }
 
-PskStream::PskStream(runner::Descriptor socket, SSL_CTX* context)
+PskStream::PskStream(system::Descriptor socket, SSL_CTX* context)
     : socket_(std::move(socket)), tls_(SSL_new(context)) {
   SSL_set_fd(tls_.get(), socket_.get());
 }
@@ -170,7 +173,7 @@ PskServer::PskServer(std::function<std::string(const std::string&)> find_key)
   SSL_CTX_set_psk_server_callback(context_.get(), server_psk_callback);
 }
 
-Result<PskStream> PskServer::accept(runner::Descriptor socket) const {
+Result<PskStream> PskServer::accept(system::Descriptor socket) const {
   PskStream stream(std::move(socket), context_.get());
   PskHandshakeState handshake = {.run = {}, .key = {}, .find_key = &find_key_};
   SSL_set_app_data(stream.tls_.get(), &handshake);

@@ -32,7 +32,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "programs/runner/child.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::worker {
 
@@ -82,11 +82,11 @@ class PskStream {
   struct SslDeleter {
     void operator()(SSL* tls) const { SSL_free(tls); }
   };
-  PskStream(runner::Descriptor socket, SSL_CTX* context);
+  PskStream(system::Descriptor socket, SSL_CTX* context);
   [[nodiscard]] Status read(char* bytes, size_t size) const;
 
   std::string run_;
-  runner::Descriptor socket_;
+  system::Descriptor socket_;
   // Registers socket_ with a SocketCanceller. Declared after socket_ so that it is destroyed first;
   // otherwise cancel_all() could shut down a descriptor number that has been reused.
   std::shared_ptr<void> cancel_registration_;
@@ -98,7 +98,7 @@ class PskServer {
   // `find_key` returns the key of a run, or "" if it is unknown. It must be thread-safe.
   explicit PskServer(std::function<std::string(const std::string& run)> find_key);
   // Performs the TLS handshake. Blocks for up to the socket's timeout.
-  [[nodiscard]] Result<PskStream> accept(runner::Descriptor socket) const;
+  [[nodiscard]] Result<PskStream> accept(system::Descriptor socket) const;
 
  private:
   const std::function<std::string(const std::string&)> find_key_;

@@ -11,6 +11,8 @@
 
 #include "programs/runner/plan/result.h"
 #include "programs/runner/plan/run_verdict.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 #include "programs/worker/sources.h"
 
 namespace quorate::worker {
@@ -30,7 +32,7 @@ TestExitCode exit_without_tests(const runner::ProcessExit& process_exit) {
 
 }  // namespace
 
-PytestController::PytestController(Options options, runner::SignalDescriptors& signals,
+PytestController::PytestController(Options options, system::StopSignal& signals,
                                    ProgressDisplay& display)
     : options_(std::move(options)),
       signals_(signals),
@@ -39,7 +41,7 @@ PytestController::PytestController(Options options, runner::SignalDescriptors& s
 
 runner::ProcessPoolOptions PytestController::pool_options() {
   runner::ProcessPoolOptions pool_options;
-  pool_options.environment = runner::inherited_environment();
+  pool_options.environment = system::inherited_environment();
   pool_options.environment["QUORATE_PYTEST_CONTROLLER"] =
       std::string(options_.is_remote ? "cluster" : "local") +
       (options_.splits_files ? " divide" : "") + (options_.is_single_process ? " plain" : "");

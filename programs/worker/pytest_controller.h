@@ -15,6 +15,7 @@
 #include "programs/runner/plan/ledger.h"
 #include "programs/runner/process_pool.h"
 #include "programs/runner/store.h"
+#include "programs/system/stop_signal.h"
 #include "programs/worker/fleet_plan.h"
 #include "programs/worker/local_driver.h"
 #include "programs/worker/terminal.h"
@@ -33,7 +34,7 @@ class PytestController {
         false;  // only prepare a run in a single pytest process (runner::SingleProcessFallback)
   };
 
-  PytestController(Options options, runner::SignalDescriptors& signals, ProgressDisplay& display);
+  PytestController(Options options, system::StopSignal& signals, ProgressDisplay& display);
 
   // Waits until pytest is configured. Returns an exit code if no tests will run, because the
   // command line is invalid or only asks for a listing.
@@ -67,7 +68,7 @@ class PytestController {
   void print_output();
 
   const Options options_;
-  runner::SignalDescriptors& signals_;
+  system::StopSignal& signals_;
   ProgressDisplay& display_;
   std::string env_variable_;
   std::string root_;

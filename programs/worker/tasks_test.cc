@@ -11,6 +11,8 @@
 
 #include "base/prng.h"
 #include "programs/runner/child.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/stop_signal.h"
 #include "programs/worker/file_manifest.h"
 #include "programs/worker/file_sender.h"
 #include "programs/worker/live_output_reader.h"
@@ -331,10 +333,10 @@ TEST(file_sender, a_suspended_worker_does_not_block_file_transfers_to_other_work
   const testing::LoopbackListener awake;
   FileSender sender("key", [] { return Result<FileManifest>(FileManifest()); });
   sender.start_upload(suspended.address, "3-1-50");
-  const runner::Descriptor first(accept4(suspended.socket, nullptr, nullptr, SOCK_CLOEXEC));
+  const system::Descriptor first(accept4(suspended.socket, nullptr, nullptr, SOCK_CLOEXEC));
   sender.start_upload(awake.address, "3-2-50");
   const Result<PskStream> client =
-      server.accept(runner::Descriptor(accept4(awake.socket, nullptr, nullptr, SOCK_CLOEXEC)));
+      server.accept(system::Descriptor(accept4(awake.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
   EXPECT_EQ(client->run(), "3");
   EXPECT_EQ(*client->receive(), "wanted");
@@ -342,7 +344,7 @@ TEST(file_sender, a_suspended_worker_does_not_block_file_transfers_to_other_work
 }
 
 TEST(file_sender, closing_file_transfers_waits_only_seconds_for_a_suspended_worker) {
-  const runner::SignalDescriptors signals;  // blocks SIGPIPE, as in `quorate test`
+  const system::StopSignal signals;  // blocks SIGPIPE, as in `quorate test`
   const testing::LoopbackListener suspended;
   FileSender sender("key", [] { return Result<FileManifest>(FileManifest()); });
   sender.start_upload(suspended.address, "3-1-50");
@@ -366,7 +368,7 @@ TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
   });
   sender.start_upload(worker.address, "3-1-50");
   const Result<PskStream> client =
-      server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
+      server.accept(system::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
   EXPECT_EQ(*client->receive(), "wanted");
   EXPECT_TRUE(client->send("yes"));
@@ -392,7 +394,7 @@ TEST(file_sender, rescans_the_files_after_a_worker_has_refused_one) {
   sender.start_upload(worker.address, "3-1-50");
   for (const std::string digest : {"digest1", "digest2"}) {
     const Result<PskStream> client =
-        server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
+        server.accept(system::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
     ASSERT_TRUE(client.ok()) << client.status().message();
     EXPECT_EQ(*client->receive(), "wanted");
     EXPECT_TRUE(client->send("yes"));

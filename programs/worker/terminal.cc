@@ -9,6 +9,8 @@
 #include <cerrno>
 #include <cstdlib>
 
+#include "programs/system/descriptor.h"
+
 namespace quorate::worker {
 namespace {
 
@@ -18,22 +20,6 @@ constexpr std::string_view kFrameBegin = "\x1b[?2026h";
 constexpr std::string_view kFrameEnd = "\x1b[?2026l";
 
 }  // namespace
-
-bool write_all(int descriptor, std::string_view bytes) {
-  while (!bytes.empty()) {
-    const ssize_t count = write(descriptor, bytes.data(), bytes.size());
-    if (count >= 0) {
-      bytes.remove_prefix(static_cast<size_t>(count));
-    } else if (errno == EAGAIN) {
-      // Another process that shares the descriptor may have made it non-blocking.
-      pollfd writable = {.fd = descriptor, .events = POLLOUT, .revents = 0};
-      (void)poll(&writable, 1, -1);  // the next write reports any error
-    } else if (errno != EINTR) {
-      return false;
-    }
-  }
-  return true;
-}
 
 Terminal::Terminal(int descriptor) : descriptor_(descriptor) {}
 
@@ -69,7 +55,7 @@ void Terminal::draw(std::string_view text, const std::string& status_area) {
   if (status_height_ > 0 || !status_area.empty()) {
     frame.insert(0, kFrameBegin).append(kFrameEnd);
   }
-  write_all(descriptor_, frame);
+  system::write_all(descriptor_, frame);
   last_ = status_area;
   if (status_area.empty()) {
     status_height_ = 0;

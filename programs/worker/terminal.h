@@ -12,9 +12,6 @@
 
 namespace quorate::worker {
 
-// Blocks until all bytes are written. Returns false on a write error, such as a closed pipe.
-bool write_all(int descriptor, std::string_view bytes);
-
 class Terminal {
  public:
   explicit Terminal(int descriptor);

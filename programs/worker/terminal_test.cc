@@ -9,7 +9,7 @@
 #include <string>
 #include <thread>
 
-#include "programs/runner/child.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::worker {
 namespace {
@@ -29,7 +29,7 @@ bool becomes_blocked(pid_t thread) {
 }
 
 TEST(terminal, a_write_to_a_full_non_blocking_pipe_waits_without_spinning) {
-  Result<runner::Pipe> ends = runner::make_pipe();
+  Result<system::Pipe> ends = system::make_pipe();
   ASSERT_TRUE(ends.ok());
   ASSERT_EQ(fcntl(ends->write.get(), F_SETFL, O_NONBLOCK), 0);
   const std::string sent(4 * 1024 * 1024, 'x');
@@ -43,7 +43,7 @@ TEST(terminal, a_write_to_a_full_non_blocking_pipe_waits_without_spinning) {
       received += static_cast<size_t>(count);
     }
   });
-  EXPECT_TRUE(write_all(ends->write.get(), sent));
+  EXPECT_TRUE(system::write_all(ends->write.get(), sent));
   ends->write.close();
   reader.join();
   EXPECT_EQ(received, sent.size());

@@ -24,6 +24,9 @@
 #include "programs/runner/plan/test.h"
 #include "programs/runner/process_pool.h"
 #include "programs/runner/pytest_monitor.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 #include "programs/worker/assigned_batch.h"
 #include "programs/worker/inputs.h"
 #include "programs/worker/link.h"
@@ -32,55 +35,38 @@
 
 namespace quorate::worker {
 
-// A small process that kills everything a worker has started if the worker itself is killed.
+namespace {
+
+// Starts a small process that kills everything a worker has started if the worker itself is killed.
 //
 // The kernel kills the direct children of a dead worker, but not their descendants. The guard waits
-// for the worker to exit, and then kills all processes that have inherited the worker's "mark", an
-// environment variable with a unique value.
-class OrphanKiller {
- public:
-  // `env_marker` is the environment variable ("NAME=value") that identifies this worker's
-  // processes. REQUIRES: the process is still single-threaded, because this function forks.
-  [[nodiscard]] static Result<OrphanKiller> start(const std::string& env_marker);
-
- private:
-  explicit OrphanKiller(runner::Descriptor liveness_pipe)
-      : liveness_pipe_(std::move(liveness_pipe)) {}
-
-  runner::Descriptor liveness_pipe_;  // write end of a pipe; closing it wakes the guard
-};
-
-Result<OrphanKiller> OrphanKiller::start(const std::string& env_marker) {
-  Result<runner::Pipe> liveness_pipe = runner::make_pipe();
+// until the returned descriptor is closed, and then kills all processes that have inherited
+// `env_marker` ("NAME=value"). REQUIRES: this process has no other thread.
+Result<system::Descriptor> start_orphan_killer(const std::string& env_marker) {
+  Result<system::Pipe> liveness_pipe = system::make_pipe();
   RETURN_IF_ERROR(liveness_pipe);
-  const pid_t process = fork();
-  if (process < 0) {
-    return Status(Code::kUnavailable,
-                  std::string("cannot start a process: ") + std::strerror(errno));
-  }
-  if (process > 0) {
-    return OrphanKiller(std::move(liveness_pipe->write));
-  }
-  // Start a new session, so that signals which a terminal or supervisor sends to the worker's
-  // process group do not reach the guard.
-  setsid();
-  prctl(PR_SET_NAME, "quorate-guard");
-  for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
-    std::signal(number, SIG_IGN);
-  }
-  // This guard process was forked from the worker. Close all inherited descriptors, or the guard
-  // would keep the worker's output pipes open and its file locks held.
-  const auto kept_fd = static_cast<unsigned>(liveness_pipe->read.get());
-  close_range(0, kept_fd - 1, 0);
-  close_range(kept_fd + 1, ~0U, 0);
-  char byte = 0;
-  while (read(liveness_pipe->read.get(), &byte, 1) < 0 && errno == EINTR) {
-  }
-  runner::kill_all_with_marker(env_marker);
-  _exit(0);
+  const auto guard = [&env_marker] {
+    // In a session of its own, the guard receives no signal for the worker's process group.
+    setsid();
+    prctl(PR_SET_NAME, "quorate-guard");
+    char byte = 0;
+    while (read(system::kChannelFd, &byte, 1) < 0 && errno == EINTR) {
+    }
+    runner::kill_all_with_marker(env_marker);
+    return 0;
+  };
+  // The guard must not keep the worker's output pipes open, or its file locks held.
+  Result<system::Subprocess> process =
+      system::Subprocess::fork(guard, {.input = system::kDevNull,
+                                       .output = system::kDevNull,
+                                       .error_output = system::kDevNull,
+                                       .channel = liveness_pipe->read.get(),
+                                       .parent_death_signal = 0,
+                                       .ignored_signals = {SIGINT, SIGTERM, SIGHUP, SIGPIPE}});
+  RETURN_IF_ERROR(process);
+  process->release();
+  return std::move(liveness_pipe->write);
 }
-
-namespace {
 
 constexpr Duration kSetupTimeout = Duration::seconds(3'600);
 
@@ -161,8 +147,6 @@ std::string join_lines(const std::vector<std::string>& texts) {
   return lines;
 }
 
-}  // namespace
-
 // Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
 // of the worker, which need not exist yet.
 runner::LaunchSpec setup_command(const RunPayload& run_payload,
@@ -191,8 +175,6 @@ runner::LaunchSpec setup_command(const RunPayload& run_payload,
   command.time_limit = kSetupTimeout;
   return command;
 }
-
-namespace {
 
 namespace fs = std::filesystem;
 using runner::ProcessEvent;
@@ -264,7 +246,7 @@ struct WorkerStores {
 
 class Worker {
  public:
-  Worker(const WorkerOptions& options, const runner::SignalDescriptors& signals,
+  Worker(const WorkerOptions& options, const system::StopSignal& signals,
          const WorkerStores& stores, AttemptJournal journal, const std::string& env_marker)
       : options_(options),
         outputs_(stores.outputs),
@@ -277,7 +259,12 @@ class Worker {
         link_(options.client, options.offer, std::move(journal), wake_fd_.get(), options.log) {}
 
   Status run() {
-    RETURN_IF_ERROR(link_.start());
+    const Status started = link_.start();
+    if (!started.ok() && system::StopSignal::is_pending()) {
+      options_.log("stopping");
+      return Status::success();
+    }
+    RETURN_IF_ERROR(started);
     while (!is_draining_ || !link_.is_drained() || !pytest_slots_.empty()) {
       pool_.run_once(next_wakeup());
       handle_updates();
@@ -302,7 +289,7 @@ class Worker {
  private:
   [[nodiscard]] runner::ProcessPoolOptions pool_options(const std::string& env_marker) {
     runner::ProcessPoolOptions pool_options;
-    pool_options.environment = runner::inherited_environment();
+    pool_options.environment = system::inherited_environment();
     for (const char* const secret : {"QUORATE_TOKEN", "QUORATE_USER", "QUORATE_PASSWORD"}) {
       pool_options.environment.erase(secret);  // tasks must not get the worker's credentials
     }
@@ -725,7 +712,7 @@ class Worker {
         pool_.signal(SIGKILL);
         link_.leave();
         options_.log("killed the running tasks; the cluster will reassign them");
-        _exit(128 + number);
+        _exit(system::kExitBySignal + number);
       }
       if (batches_.empty()) {
         options_.log("stopping");
@@ -741,9 +728,9 @@ class Worker {
   OutputStore& outputs_;
   UploadedInputs& inputs_;
   PytestSessions& sessions_;
-  const runner::SignalDescriptors& signals_;
+  const system::StopSignal& signals_;
   runner::ResourcePool resources_;
-  const runner::Descriptor wake_fd_;
+  const system::Descriptor wake_fd_;
   std::vector<WaitingBatch> waiting_;
   std::map<std::string, ActiveBatch> batches_;  // by AssignedBatch::batch_id()
   std::map<std::string, ActiveSetup> setups_;   // by run number
@@ -770,17 +757,16 @@ Status write_plugin(const std::string& folder) {
 
 Status run_worker(WorkerOptions options) {
   const std::string env_marker = std::string(kMark) + client::new_idempotency_key();
-  const Result<OrphanKiller> orphan_killer = OrphanKiller::start(env_marker);
+  const Result<system::Descriptor> orphan_killer = start_orphan_killer(env_marker);
   RETURN_IF_ERROR(orphan_killer);
-  const runner::SignalDescriptors
-      signals;  // must precede all threads, which inherit its signal mask
+  const system::StopSignal signals;  // must precede all threads
   RETURN_IF_ERROR(write_plugin(options.folder));
   Result<AttemptJournal> journal = AttemptJournal::open(options.folder + "/journal");
   RETURN_IF_ERROR(journal);
   OutputStore outputs(options.folder + "/output", options.output_bytes_max);
   std::string listen;
   if (options.listen_address.empty()) {
-    listen = local_host_for_peer(options.client.nodes.front()) + ":0";
+    listen = local_address_for_peer(options.client.nodes.front());
   } else {
     listen = options.listen_address;
   }

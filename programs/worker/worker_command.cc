@@ -11,9 +11,9 @@
 #include <mutex>
 
 #include "clients/http/http_client.h"
-#include "programs/runner/child.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/processors.h"
+#include "programs/system/descriptor.h"
 #include "programs/worker/commands.h"
 #include "programs/worker/task_client.h"
 #include "programs/worker/worker.h"
@@ -58,12 +58,12 @@ fs::path state_folder() {
 }
 
 // Locks a state directory. Returns kAlreadyExists if another worker is using it.
-Result<runner::Descriptor> lock_folder(const fs::path& folder) {
+Result<system::Descriptor> lock_folder(const fs::path& folder) {
   std::error_code error;
   fs::create_directories(folder, error);
   fs::permissions(folder, fs::perms::owner_all, error);
   const fs::path path = folder / "lock";
-  runner::Descriptor file(::open(path.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600));
+  system::Descriptor file(::open(path.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600));
   if (!file.is_open()) {
     return Status(Code::kUnavailable,
                   "cannot write " + path.string() + ": " + std::strerror(errno));
@@ -76,14 +76,14 @@ Result<runner::Descriptor> lock_folder(const fs::path& folder) {
 
 // Chooses a worker name whose state directory is not locked by another worker. The default is the
 // host name, with a suffix if necessary: the second worker on host build-3 is called build-3-2.
-Result<runner::Descriptor> choose_name(const cli::Arguments& arguments, WorkerOptions& options) {
+Result<system::Descriptor> choose_name(const cli::Arguments& arguments, WorkerOptions& options) {
   const fs::path all = arguments.value("--dir").value_or(state_folder().string());
   const std::optional<std::string> name_flag = arguments.value("--name");
   const std::string first = name_flag.value_or(runner::host_name());
   for (int number = 1;; ++number) {
     options.offer.name = first + (number == 1 ? "" : "-" + std::to_string(number));
     options.folder = fs::absolute(all / options.offer.name).string();
-    Result<runner::Descriptor> lock = lock_folder(options.folder);
+    Result<system::Descriptor> lock = lock_folder(options.folder);
     if (lock.ok() || name_flag || lock.status().code() != Code::kAlreadyExists) {
       return lock;
     }
@@ -168,7 +168,7 @@ cli::ExitCode run_worker_command(cli::CommandContext& context) {
   if (!options.ok()) {
     return context.usage_error(options.status().message());
   }
-  const Result<runner::Descriptor> lock = choose_name(context.arguments(), *options);
+  const Result<system::Descriptor> lock = choose_name(context.arguments(), *options);
   if (!lock.ok()) {
     return context.fail(lock.status());
   }

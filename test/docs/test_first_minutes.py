@@ -447,22 +447,11 @@ def test_the_startup_error_names_the_port_that_is_in_use(shared, tmp_path):
 
 # ---- quorate dev --------------------------------------------------------------------------------
 
-@pytest.fixture
-def own_network():
-    """`quorate dev` uses fixed ports, so it runs in its own network namespace."""
-    wrap = ["unshare", "--net", "--", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"]
-    probe = subprocess.run([*wrap, "true"], capture_output=True, timeout=30, check=False)
-    if probe.returncode != 0:
-        pytest.skip("no network namespace may be made here (root can): "
-                    + probe.stderr.decode().strip())
-    return wrap
-
-
 def until_it_says_where_to_look(process):
     text = ""
     for line in process.stdout:
         text += line
-        if "/docs" in line:
+        if "Ctrl-C stops" in line:
             break
     assert "127.0.0.1:8001" in text
     return text
@@ -485,8 +474,9 @@ def test_a_dev_cluster_prints_its_addresses_and_serves_requests(own_network, tmp
                                  capture_output=True, timeout=60, check=True)
             assert got.stdout.strip() == b"hello"
         process.send_signal(signal.SIGINT)
-        rest, _ = process.communicate(timeout=60)
+        process.communicate(timeout=60)
         assert process.returncode == 0
+        rest = (tmp_path / "dev/dev.log").read_text()
         # No leadership is transferred to a stopping node, but a transfer in flight may complete.
         at_stop, at_end = (sum(map(int, re.findall(rf"info  {word} .*leads=(\d+)", rest)))
                            for word in ("stop", "stopped"))
@@ -494,6 +484,29 @@ def test_a_dev_cluster_prints_its_addresses_and_serves_requests(own_network, tmp
     finally:
         process.kill()
         process.wait(30)
+
+
+def test_a_dev_cluster_prints_only_its_banner_whose_commands_work(own_network, tmp_path):
+    with subprocess.Popen([*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev"],
+                          cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True) as process:
+        try:
+            text = until_it_says_where_to_look(process)
+            assert "node1 |" not in text and "warn" not in text
+            log = tmp_path / re.search(r"Log +(\S+)", text)[1]
+            assert log.read_text().count(" info  ready ") == 3
+            commands = text.partition("second terminal:\n")[2].partition("\n\n")[0].splitlines()
+            if not shutil.which("redis-cli") or not shutil.which("curl"):
+                raise FileNotFoundError(2, "the banner's commands need it", "redis-cli")
+            outputs = [subprocess.run(["nsenter", f"--net=/proc/{process.pid}/ns/net", "sh", "-c",
+                                       command], cwd=tmp_path, stdout=subprocess.PIPE, text=True,
+                                      timeout=60, check=True).stdout for command in commands]
+            assert outputs[:2] == ["OK\n", "hello"] and "127.0.0.1:8003" in outputs[2]
+            notices = (line for line in process.stdout if line.startswith("dev: "))
+            assert next(notices).startswith("dev: node 1 was killed by signal 9")
+            assert "dev: node 1 is ready again\n" in notices
+        finally:
+            process.kill()
 
 
 def test_a_dev_cluster_restarts_with_its_previous_number_of_nodes(own_network, tmp_path):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs all rules on a source tree."""
 from tidy import (comments, conditions, cpp, formatting, joined, layers, names, purity, references,
-                  services, sizes, words)
+                  services, sizes, system_calls, words)
 from tidy.tree import all_files
 
 
@@ -27,6 +27,7 @@ def inspect(root):
         findings += names.check_file(file, root)
         findings += comments.check_file(file)
         findings += conditions.check_file(file)
+        findings += system_calls.check_file(file)
         findings += words.check_file(file)
     return sorted(set(findings)), len(files)
 

@@ -38,8 +38,9 @@
 #include "clients/http/lease_clock.h"
 #include "clients/http/verbs.h"
 #include "programs/cli/commands/lock.h"
-#include "programs/cli/commands/lock_signals.h"
 #include "programs/cli/table.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 #include "service/lock/answers.h"
 
 namespace quorate::cli {
@@ -54,9 +55,9 @@ namespace quorate::cli {
 class Child {
  public:
   // `signals` must outlive this object.
-  explicit Child(const Signals& signals);
-  // Returns false if no process can be created.
-  [[nodiscard]] bool start(const std::vector<std::string>& command);
+  explicit Child(const system::StopSignal& signals);
+  // Fails if no process can be created. A command that cannot be executed exits as in a shell.
+  [[nodiscard]] Status start(const std::vector<std::string>& command);
   // Waits briefly for a signal, and forwards it to the command. Signals from the terminal are not
   // forwarded, because the command receives them directly.
   void forward_signals() const;
@@ -70,7 +71,7 @@ class Child {
   [[nodiscard]] int code() const { return code_; }
 
  private:
-  const Signals& signals_;
+  const system::StopSignal& signals_;
   pid_t pid_ = -1;
   bool has_exited_ = false;
   int code_ = 0;
@@ -78,10 +79,16 @@ class Child {
 
 namespace {
 
-constexpr int kNotExecutable = 126;  // the exit code that shells use
-constexpr int kNotFound = 127;
-constexpr int kBySignal = 128;
-constexpr auto kChildPollInterval = std::chrono::milliseconds(20);
+constexpr Duration kChildPollInterval = Duration::millis(20);
+
+// Returns the stop signals that were ignored at startup, as under nohup, or else the other ones.
+// An ignored signal stays ignored, in this process and in the command.
+std::vector<int> stop_signals(bool are_ignored) {
+  std::vector<int> numbers = {SIGTERM, SIGHUP, SIGINT, SIGQUIT};
+  std::erase_if(numbers,
+                [=](int number) { return system::is_signal_ignored(number) != are_ignored; });
+  return numbers;
+}
 
 // Returns the parent pid of a process, or zero if the process has ended or is a zombie. It reads
 // /proc/PID/stat, which has the form "pid (name) state parent ...". The name may contain any
@@ -128,41 +135,31 @@ std::vector<pid_t> descendants() {
 
 }  // namespace
 
-Child::Child(const Signals& signals) : signals_(signals) { prctl(PR_SET_CHILD_SUBREAPER, 1); }
+Child::Child(const system::StopSignal& signals) : signals_(signals) {
+  prctl(PR_SET_CHILD_SUBREAPER, 1);
+}
 
-bool Child::start(const std::vector<std::string>& command) {
-  std::vector<char*> words;
-  for (const std::string& word : command) {
-    words.push_back(const_cast<char*>(word.c_str()));
+Status Child::start(const std::vector<std::string>& command) {
+  // The command must end if this process dies, because nobody renews the lease then.
+  Result<system::Subprocess> process = system::Subprocess::spawn(
+      {command},
+      {.parent_death_signal = SIGTERM, .ignored_signals = stop_signals(/*are_ignored=*/true)});
+  RETURN_IF_ERROR(process);
+  if (const int error = process->exec_error(); error != 0) {
+    system::write_all(STDERR_FILENO, "quorate: " + command[0] + ": " + std::strerror(error) + "\n");
+    has_exited_ = true;
+    code_ = error == ENOENT ? system::kExitNotFound : system::kExitNotExecutable;
+    return Status::success();
   }
-  words.push_back(nullptr);
-  const pid_t parent = getpid();
-  pid_ = fork();
-  if (pid_ == 0) {
-    // Have the kernel terminate the command if the parent dies, because nobody renews the lease
-    // then. The check below covers a parent that died before this call.
-    prctl(PR_SET_PDEATHSIG, SIGTERM);
-    if (getppid() != parent) {
-      _exit(kBySignal + SIGTERM);
-    }
-    sigprocmask(SIG_SETMASK, &signals_.original_mask(), nullptr);
-    execvp(words[0], words.data());
-    const int code = errno == ENOENT ? kNotFound : kNotExecutable;
-    const std::string text = "quorate: " + command[0] + ": " + std::strerror(errno) + "\n";
-    (void)!write(STDERR_FILENO, text.data(), text.size());
-    _exit(code);
-  }
-  return pid_ > 0;
+  pid_ = process->release();  // has_exited() reaps it, together with the adopted orphans
+  return Status::success();
 }
 
 void Child::forward_signals() const {
-  const timespec pause = {0, std::chrono::nanoseconds(kChildPollInterval).count()};
-  siginfo_t info;
-  const int number = signals_.next(info, pause);
-  // Forward the signal, unless it came from the terminal, which signals the command directly.
+  const std::optional<system::ReceivedSignal> received = signals_.wait(kChildPollInterval);
   // Forward nothing once the command has ended, because its pid may have been reused.
-  if (number > 0 && number != SIGCHLD && info.si_code != SI_KERNEL && !has_exited_) {
-    kill(pid_, number);
+  if (received.has_value() && !received->is_from_terminal && !has_exited_) {
+    kill(pid_, received->number);
   }
 }
 
@@ -175,7 +172,7 @@ bool Child::has_exited() {
       if (WIFEXITED(status)) {
         code_ = WEXITSTATUS(status);
       } else {
-        code_ = kBySignal + WTERMSIG(status);
+        code_ = system::kExitBySignal + WTERMSIG(status);
       }
     }
   }
@@ -661,9 +658,12 @@ struct AcquiredLocks {
   Result<uint64_t> token;  // the token
 };
 
-AcquiredLocks acquire_locks(CommandContext& context, const Signals& signals,
+AcquiredLocks acquire_locks(CommandContext& context, const system::StopSignal& signals,
                             LockRunOptions& options) {
-  const LockWaitSignalHandler interruption(signals, [&] { cancel_acquire(context, options); });
+  const system::SignalListener interruption(signals, [&](int number) {
+    cancel_acquire(context, options);
+    system::exit_by_signal(number);
+  });
   const Clock::time_point since = Clock::now();
   const Status opened = open_owner(context, options);
   if (!opened.ok()) {
@@ -744,7 +744,7 @@ ExitCode report_not_run(CommandContext& context) {
 }
 
 // REQUIRES: the locks were granted.
-ExitCode run_with_locks(CommandContext& context, const Signals& signals,
+ExitCode run_with_locks(CommandContext& context, const system::StopSignal& signals,
                         const LockRunOptions& options, const AcquiredLocks& acquired) {
   const std::string token = std::to_string(token_of(context, options, *acquired.token));
   setenv("QUORATE_LOCK_TOKEN", token.c_str(), 1);
@@ -759,8 +759,8 @@ ExitCode run_with_locks(CommandContext& context, const Signals& signals,
   if (acquired.renewer->lost()) {
     return report_not_run(context);
   }
-  if (!child.start(options.command)) {
-    return context.fail(Status(Code::kUnavailable, std::strerror(errno)));
+  if (const Status started = child.start(options.command); !started.ok()) {
+    return context.fail(started);
   }
   if (forward_signals(child, *acquired.renewer, options.grace)) {
     context.io().error("quorate: the lock was lost; the command was sent SIGTERM\n");
@@ -787,7 +787,7 @@ ExitCode handle_acquire_failure(CommandContext& context, const LockRunOptions& o
 }  // namespace
 
 ExitCode lock_run(CommandContext& context) {
-  const Signals signals;  // must block the signals before any other thread starts
+  const system::StopSignal signals(stop_signals(/*are_ignored=*/false));  // before any thread
   Result<LockRunOptions> options = read_run_options(context);
   if (!options.ok()) {
     return context.usage_error(options.status().message());

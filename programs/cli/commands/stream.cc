@@ -4,8 +4,6 @@
 // quorate-stream, so that the server need not link the SQL engine.
 #include "programs/cli/commands/stream.h"
 
-#include <spawn.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -20,7 +18,9 @@
 #include "programs/cli/table.h"
 #include "programs/cli/verb_call.h"
 #include "programs/cli/verb_commands.h"
+#include "programs/system/descriptor.h"
 #include "programs/system/files.h"
+#include "programs/system/subprocess.h"
 #include "service/stream/frontend/describe.h"
 #include "service/stream/job_verbs.h"
 
@@ -47,34 +47,23 @@ struct SqlScript {
 // Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
 // errors. If the check cannot run, for example because the program is not installed, returns true.
 bool validate_scripts(const std::vector<SqlScript>& scripts, bool is_for_flink) {
-  const system::File input(std::tmpfile());
-  std::vector<std::string> words = {std::string(kEngine.name),
-                                    is_for_flink ? "check-flink" : "check-scripts"};
+  system::Program engine = {
+      .words = {std::string(kEngine.name), is_for_flink ? "check-flink" : "check-scripts"}};
+  std::string texts;
   for (const SqlScript& script : scripts) {
-    words.insert(words.end(), {script.name, std::to_string(script.text.size())});
-    if (input == nullptr ||
-        std::fwrite(script.text.data(), 1, script.text.size(), input.get()) != script.text.size()) {
-      return true;
-    }
+    engine.words.insert(engine.words.end(), {script.name, std::to_string(script.text.size())});
+    texts += script.text;
   }
-  if (std::fflush(input.get()) != 0 || ::lseek(::fileno(input.get()), 0, SEEK_SET) != 0) {
+  if (const std::string path = system::sibling_program(kEngine.name);
+      ::access(path.c_str(), X_OK) == 0) {
+    engine.path = path;
+  }
+  const Result<system::Descriptor> input = system::make_input_file(texts);
+  if (!input.ok()) {
     return true;
   }
-  const std::vector<char*> arguments = make_argv(words);
-  posix_spawn_file_actions_t actions;
-  ::posix_spawn_file_actions_init(&actions);
-  ::posix_spawn_file_actions_adddup2(&actions, ::fileno(input.get()), STDIN_FILENO);
-  pid_t process = 0;
-  const bool spawned = ::posix_spawn(&process, sibling_path(kEngine).c_str(), &actions, nullptr,
-                                     arguments.data(), environ) == 0 ||
-                       ::posix_spawnp(&process, arguments.front(), &actions, nullptr,
-                                      arguments.data(), environ) == 0;
-  ::posix_spawn_file_actions_destroy(&actions);
-  int state = 0;
-  while (spawned && ::waitpid(process, &state, 0) < 0 && errno == EINTR) {
-  }
-  return !spawned || !WIFEXITED(state) ||
-         WEXITSTATUS(state) != static_cast<int>(ExitCode::kRefused);
+  const auto process = system::Subprocess::start(engine, {.input = input->get()});
+  return !process.ok() || process->wait().code != static_cast<int>(ExitCode::kRefused);
 }
 
 // A placeholder handler for commands that quorate-stream runs. They are in kStreamCommands only so

@@ -18,6 +18,7 @@
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
+#include "programs/system/files.h"
 
 namespace quorate::stream {
 namespace {
@@ -37,15 +38,12 @@ Status file_error(const fs::path& path, const std::error_code& error) {
   return Status::success();
 }
 
-// Syncs a file or a directory.
-Status sync_path(const fs::path& path) {
-  const int descriptor = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
-  const int error = descriptor < 0 || ::fsync(descriptor) != 0 ? errno : 0;
-  if (descriptor >= 0) {
-    ::close(descriptor);
-  }
-  return file_error(path, {error, std::generic_category()});
+// Any failure to write may be temporary, and must not count as an error in the job.
+Status as_retryable(const Status& status) {
+  return status.ok() ? status : Status(Code::kUnavailable, status.message());
 }
+
+Status sync_path(const fs::path& path) { return as_retryable(system::sync_path(path)); }
 
 // Syncs a file or directory, and its ancestors up to `root`.
 Status sync_with_ancestors(fs::path path, const fs::path& root) {
@@ -337,9 +335,7 @@ class RotatingSink final : public Sink {
   Status mark_done(const OpenFile& file) const {
     const fs::path next = done_marker_path(file).replace_extension(".next");
     RETURN_IF_ERROR(write_file_at(next, 0, std::to_string(file.number)));
-    std::error_code error;
-    fs::rename(next, done_marker_path(file), error);
-    RETURN_IF_ERROR(file_error(next, error));
+    RETURN_IF_ERROR(as_retryable(system::publish_file(next, done_marker_path(file))));
     return sync_path(directory_);
   }
 
@@ -353,10 +349,8 @@ class RotatingSink final : public Sink {
           directory_ / path.lexically_relative(ready_directory)
                            .replace_filename(published_name(file, path.stem()) + "." + format);
       fs::create_directories(target.parent_path(), error);
-      if (!error) {
-        fs::rename(path, target, error);
-      }
       RETURN_IF_ERROR(file_error(target, error));
+      RETURN_IF_ERROR(as_retryable(system::publish_file(path, target)));
       RETURN_IF_ERROR(sync_with_ancestors(target.parent_path(), directory_));
     }
     fs::remove_all(ready_directory, error);

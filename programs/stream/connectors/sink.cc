@@ -17,6 +17,7 @@
 #include "base/codec.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
+#include "programs/system/descriptor.h"
 
 namespace quorate::stream {
 namespace {
@@ -107,24 +108,16 @@ namespace {
 
 constexpr size_t kWriteBytes = 64 << 10;
 
-Status errno_error(const std::string& name) {
-  return Status(Code::kUnavailable, name + ": " + std::strerror(errno));
-}
-
 Status write_all(int descriptor, const std::string& name, std::string_view text) {
-  while (!text.empty()) {
-    const ssize_t done = ::write(descriptor, text.data(), text.size());
-    if (done < 0 && errno != EINTR) {
-      return errno_error(name);
-    }
-    text.remove_prefix(static_cast<size_t>(done < 0 ? 0 : done));
+  if (!system::write_all(descriptor, text)) {
+    return system::errno_status(name);
   }
   return Status::success();
 }
 
 Status truncate_at(int descriptor, const std::string& name, uint64_t position) {
   if (::ftruncate(descriptor, static_cast<off_t>(position)) != 0) {
-    return errno_error(name);
+    return system::errno_status(name);
   }
   return Status::success();
 }
@@ -140,7 +133,7 @@ Status write_at(int descriptor, const std::string& name, uint64_t position, std:
   }
   RETURN_IF_ERROR(truncate_at(descriptor, name, position));
   if (::lseek(descriptor, static_cast<off_t>(position), SEEK_SET) < 0) {
-    return errno_error(name);
+    return system::errno_status(name);
   }
   return write_all(descriptor, name, text);
 }
@@ -489,7 +482,7 @@ Result<OutputCallbacks> open_output(const kernel::ConnectorTable& table, bool is
   const std::string path = option(table, "path");
   const int descriptor = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0666);
   if (descriptor < 0) {
-    return errno_error(path);
+    return system::errno_status(path);
   }
   const std::shared_ptr<void> file(nullptr, [descriptor](void*) { ::close(descriptor); });
   OutputCallbacks output{[file, descriptor, path](std::string_view text) {
@@ -516,7 +509,7 @@ Result<OutputCallbacks> open_output(const kernel::ConnectorTable& table, bool is
     // After a crash, only the text in the newest checkpoint can be written again. So this text must
     // be durable before the next checkpoint.
     if (::fdatasync(descriptor) != 0) {
-      return errno_error(path);
+      return system::errno_status(path);
     }
     return Status::success();
   };

@@ -19,6 +19,8 @@
 #include "base/crc.h"
 #include "base/text.h"
 #include "programs/stream/connectors/options.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/files.h"
 
 namespace quorate::stream {
 namespace {
@@ -103,39 +105,19 @@ std::vector<std::string> obsolete_files(const std::vector<std::string>& files,
 
 namespace {
 
-Status storage_error(const std::string& path) {
-  return Status(Code::kUnavailable, path + ": " + std::strerror(errno));
-}
-
-Status write_to_file(int descriptor, const std::string& path, std::string_view bytes) {
-  while (!bytes.empty()) {
-    const ssize_t done = ::write(descriptor, bytes.data(), bytes.size());
-    if (done < 0 && errno != EINTR) {
-      return storage_error(path);
-    }
-    bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(done, 0)));
-  }
-  return Status::success();
-}
-
 std::string checksum_of(std::string_view bytes) {
   std::string checksum;
   Writer(checksum).u32(crc32c(bytes));
   return checksum;
 }
 
-// Writes `begin` followed by `rest`, then syncs and closes the descriptor.
-Status write_and_close(int descriptor, const std::string& path, std::string_view begin,
-                       std::string_view rest) {
-  Status status = write_to_file(descriptor, path, begin);
-  if (status.ok()) {
-    status = write_to_file(descriptor, path, rest);
-  }
-  if (status.ok() && ::fsync(descriptor) != 0) {
-    status = storage_error(path);
-  }
-  ::close(descriptor);
-  return status;
+Status write_durably(const std::string& path, std::string_view bytes) {
+  Result<system::AtomicFileWriter> file =
+      system::AtomicFileWriter::open(path, {.is_durable = true, .temp_suffix = kDraft});
+  RETURN_IF_ERROR(file);
+  RETURN_IF_ERROR(file->write(checksum_of(bytes)));
+  RETURN_IF_ERROR(file->write(bytes));
+  return file->finish();
 }
 
 }  // namespace
@@ -158,28 +140,15 @@ Result<std::string> unframed_checkpoint(std::string_view framed, const std::stri
 }
 
 Status write_checkpoint_file(const std::string& path, std::string_view bytes) {
-  const std::string temp_path = path + std::string(kDraft);
-  const int file = ::open(temp_path.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0666);
-  if (file < 0) {
-    return storage_error(temp_path);
-  }
-  RETURN_IF_ERROR(write_and_close(file, temp_path, checksum_of(bytes), bytes));
-  if (::rename(temp_path.c_str(), path.c_str()) != 0) {
-    return storage_error(path);
-  }
-  // Sync the directory too, so that the rename is durable.
-  const std::string folder = std::filesystem::path(path).parent_path();
-  const int directory = ::open(folder.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-  if (directory < 0) {
-    return storage_error(folder);
-  }
-  return write_and_close(directory, folder, {}, {});
+  // Any failure to write may be temporary, and must not count as an error in the job.
+  const Status status = write_durably(path, bytes);
+  return status.ok() ? status : Status(Code::kUnavailable, status.message());
 }
 
 Result<std::string> read_checkpoint_file(const std::string& path) {
   std::ifstream file(path, std::ios::binary);
   if (!file) {
-    return storage_error(path);
+    return system::errno_status(path);
   }
   std::stringstream text;
   text << file.rdbuf();

@@ -2,9 +2,7 @@
 #include "programs/stream/flink/job.h"
 
 #include <algorithm>
-#include <atomic>
 #include <chrono>
-#include <csignal>
 #include <iomanip>
 #include <optional>
 #include <sstream>
@@ -15,6 +13,7 @@
 #include "programs/stream/connectors/cluster/table_version_guard.h"
 #include "programs/stream/flink/client.h"
 #include "programs/stream/flink/translate.h"
+#include "programs/system/stop_signal.h"
 #include "verb/bytes.h"
 
 namespace quorate::stream {
@@ -30,7 +29,8 @@ constexpr auto kFlinkStopTimeout = std::chrono::minutes(1);
 // The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
 constexpr uint64_t kIntervalMillisMin = 1'000;
 
-std::atomic<bool> is_unwanted = false;
+// The worker sends SIGTERM when the job is no longer its own. run_assigned_job() has blocked it.
+bool is_unwanted() { return system::StopSignal::is_pending(); }
 
 // Identifies a run. The fields are part of its name in Flink, so that the next attempt finds a run
 // whose worker died before it could record it.
@@ -135,7 +135,7 @@ Status FlinkAttempt::run() {
   if (status.ok()) {
     status = monitor_run();
   }
-  if (is_unwanted || status.code() == Code::kLeaseLost) {
+  if (is_unwanted() || status.code() == Code::kLeaseLost) {
     return leave();
   }
   return status;
@@ -322,7 +322,7 @@ Status FlinkAttempt::stop_run() {
 // Polls the run until it has ended or this process is told to stop. An outage of Flink's APIs is
 // not an error, because the cluster would then give up on a job that may still be running.
 Status FlinkAttempt::monitor_run() {
-  for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
+  for (; !is_unwanted(); std::this_thread::sleep_for(kStatusPollInterval)) {
     const Status polled = poll();
     if (is_transient(polled)) {
       continue;
@@ -476,7 +476,6 @@ Status FlinkAttempt::leave() {
 Status supervise_flink_job(Client& client, const Assignment& assignment) {
   const auto runner = flink::RunnerOptions::parse(assignment.runner);
   RETURN_IF_ERROR(runner);
-  std::signal(SIGTERM, [](int) { is_unwanted = true; });
   return FlinkAttempt(client, assignment, *runner).run();
 }
 

@@ -22,6 +22,7 @@
 #include "programs/stream/flink/job.h"
 #include "programs/stream/worker/assignment.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
+#include "programs/system/stop_signal.h"
 
 namespace quorate::stream {
 namespace {
@@ -101,6 +102,8 @@ int run_assigned_job() {
   // Make this process non-dumpable, so that Python functions of other jobs, which run as the same
   // user, cannot read the worker's access token from its memory.
   ::prctl(PR_SET_DUMPABLE, 0);
+  // SIGTERM must be blocked before the engine starts its threads, in case the job runs on Flink.
+  std::optional<system::StopSignal> stop(std::vector<int>{SIGTERM});
   // The worker starts this process ahead of time, so the engine is open before a job arrives.
   auto engine = kernel::Engine::open();
   const auto bytes = read_from_worker();
@@ -112,6 +115,9 @@ int run_assigned_job() {
   if (!readiness.ok()) {
     std::cerr << readiness.message() << "\n";
     return 1;
+  }
+  if (assignment->runner.empty()) {
+    stop.reset();
   }
   ::prctl(PR_SET_DUMPABLE, assignment->worker.python.empty() ? 1 : 0);
   std::thread(exit_when_worker_dies, assignment->worker).detach();

@@ -1,18 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/worker/worker.h"
 
-#include <spawn.h>
 #include <sys/prctl.h>
-#include <sys/socket.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <atomic>
-#include <cerrno>
 #include <csignal>
 #include <cstdint>
-#include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <iostream>
@@ -27,22 +21,6 @@
 #include "programs/stream/engine/checkpoint_storage.h"
 
 namespace quorate::stream {
-
-std::optional<uint64_t> parse_memory_size(std::string_view text) {
-  const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
-  const std::string unit = lower_case(text.substr(digits));
-  int shift = 0;
-  if (unit == "mb" || unit == "mib") {
-    shift = 20;
-  } else if (unit == "gb" || unit == "gib") {
-    shift = 30;
-  }
-  uint32_t number = 0;
-  if (shift == 0 || !parse_whole_number(text.substr(0, digits), number) || number == 0) {
-    return std::nullopt;
-  }
-  return uint64_t{number} << shift;
-}
 
 uint64_t memory_of(int pid) {
   const std::filesystem::path folder = "/proc/" + std::to_string(pid);
@@ -168,25 +146,12 @@ constexpr auto kCleanInterval = std::chrono::seconds(10);
 constexpr auto kWeighInterval = std::chrono::milliseconds(100);
 constexpr auto kTick = std::chrono::milliseconds(5);
 
-std::atomic<bool> is_stopping = false;
-
 void log_line(const std::string& text) { std::cerr << "quorate stream worker: " << text << "\n"; }
 
 std::string memory_limit_message(uint64_t limit) {
   return "it was killed, because it needed more than " + std::to_string(limit >> 20) +
          " MiB of memory, including checkpoints and Python functions. Keep less state, or "
          "raise the limit: quorate stream worker --memory SIZE";
-}
-
-Status send_all(int socket, std::string_view bytes) {
-  while (!bytes.empty()) {
-    const ssize_t sent = ::send(socket, bytes.data(), bytes.size(), MSG_NOSIGNAL);
-    if (sent < 0 && errno != EINTR) {
-      return Status(Code::kUnavailable, std::strerror(errno));
-    }
-    bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(sent, 0)));
-  }
-  return Status::success();
 }
 
 }  // namespace
@@ -206,13 +171,9 @@ Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
   return std::unique_ptr<Worker>(new Worker(options, std::move(*client), std::move(*lease_client)));
 }
 
-Worker::~Worker() { kill_all(); }
-
-Status Worker::run() {
-  std::signal(SIGTERM, [](int) { is_stopping = true; });
-  std::signal(SIGINT, [](int) { is_stopping = true; });
+Status Worker::run(const system::GracefulStop& stop) {
   log_line(options_.name + " takes jobs of the pool " + options_.pool);
-  while (!is_stopping) {
+  while (!stop.is_requested()) {
     enforce_memory_limits();
     reap();
     send_heartbeat();
@@ -221,7 +182,8 @@ Status Worker::run() {
     clean();
     std::this_thread::sleep_for(kTick);
   }
-  kill_all();
+  jobs_.clear();  // kills their processes
+  next_ = {};
   return send_request(*client_, verbs::Leave{options_.name, options_.pool}).wait();
 }
 
@@ -256,38 +218,28 @@ void Worker::request_jobs() {
 }
 
 Result<Worker::Process> Worker::spawn() {
-  int sockets[2];  // [0] is ours, [1] the child's
-  if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
-    return Status(Code::kResourceExhausted, std::strerror(errno));
-  }
-  posix_spawn_file_actions_t actions;
-  ::posix_spawn_file_actions_init(&actions);
-  ::posix_spawn_file_actions_adddup2(&actions, sockets[1], STDIN_FILENO);
-  std::string program = "/proc/self/exe";
-  std::string command = "run-assigned-job";
-  char* const words[] = {command.data(), nullptr};  // main() dispatches on this argv[0]
-  Process pid{.socket = sockets[0]};
-  const int error = ::posix_spawn(&pid.id, program.c_str(), &actions, nullptr, words, environ);
-  ::posix_spawn_file_actions_destroy(&actions);
-  ::close(sockets[1]);
-  if (error != 0) {
-    ::close(pid.socket);
-    return Status(Code::kResourceExhausted, std::strerror(error));
-  }
-  return pid;
+  Result<system::SocketPair> sockets = system::make_socket_pair();
+  RETURN_IF_ERROR(sockets);
+  // main() dispatches on this argv[0]. The child notices the worker's death by its socket.
+  Result<system::Subprocess> child =
+      system::Subprocess::start({.words = {"run-assigned-job"}, .path = "/proc/self/exe"},
+                                {.input = sockets->child.get(), .parent_death_signal = 0});
+  RETURN_IF_ERROR(child);
+  return Process{std::move(sockets->parent), std::move(*child)};
 }
 
 void Worker::spawn_spare() {
-  if (next_.id == 0 && jobs_.size() < options_.slots && Clock::now() >= next_spare_at_) {
-    const auto pid = spawn();
-    next_ = pid.ok() ? *pid : Process();
+  if (next_.child.pid() == 0 && jobs_.size() < options_.slots && Clock::now() >= next_spare_at_) {
+    if (Result<Process> process = spawn(); process.ok()) {
+      next_ = std::move(*process);
+    }
     next_spare_at_ = Clock::now() + kTakeWait;
   }
 }
 
 Status Worker::start(Assignment assignment) {
-  const Result<Process> pid = next_.id != 0 ? std::exchange(next_, {}) : spawn();
-  RETURN_IF_ERROR(pid);
+  Result<Process> process = next_.child.pid() != 0 ? std::exchange(next_, {}) : spawn();
+  RETURN_IF_ERROR(process);
   log_line("runs " + assignment.job + " with token " + std::to_string(assignment.token));
   // Give the job's process all known nodes, since those on the worker's command line may be gone.
   assignment.worker.nodes.clear();
@@ -301,37 +253,36 @@ Status Worker::start(Assignment assignment) {
   const uint64_t size = bytes.size();
   const uint64_t token = assignment.token;
   started_jobs_[assignment.job].insert(std::to_string(assignment.submitted_at_ms));
-  jobs_.emplace(token, RunningJob{std::move(assignment), *pid, Clock::now()});
+  const int socket = process->socket.get();
+  jobs_.emplace(token, RunningJob{std::move(assignment), std::move(*process), Clock::now()});
   // If this fails, the process has died, which reap() notices.
-  if (send_all(pid->socket, {reinterpret_cast<const char*>(&size), sizeof(size)}).ok()) {
-    (void)send_all(pid->socket, bytes);
+  if (system::write_all(socket, {reinterpret_cast<const char*>(&size), sizeof(size)})) {
+    system::write_all(socket, bytes);
   }
   return Status::success();
 }
 
 void Worker::reap() {
-  if (next_.id != 0 && ::waitpid(next_.id, nullptr, WNOHANG) != 0) {
-    ::close(next_.socket);
+  if (next_.child.pid() != 0 && next_.child.poll_exit().has_value()) {
     next_ = {};
   }
   for (auto job = jobs_.begin(); job != jobs_.end();) {
-    int state = 0;
-    if (::waitpid(job->second.process.id, &state, WNOHANG) == 0) {
+    const std::optional<system::ExitStatus> status = job->second.process.child.poll_exit();
+    if (!status.has_value()) {
       ++job;
       continue;
     }
-    if (!job->second.is_revoked && (!WIFEXITED(state) || WEXITSTATUS(state) != 0)) {
+    if (!job->second.is_revoked && !status->is_success()) {
       std::string reason = "its process ended with an error";
       if (job->second.is_over_memory_limit) {
         reason = memory_limit_message(options_.memory_bytes);
-      } else if (WIFSIGNALED(state)) {
-        reason = "its process died of signal " + std::to_string(WTERMSIG(state));
+      } else if (status->signal != 0) {
+        reason = "its process died of signal " + std::to_string(status->signal);
       }
       log_line(job->second.assignment.job + ": " + reason);
       (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kBroken,
                            reason);
     }
-    ::close(job->second.process.socket);
     job = jobs_.erase(job);
   }
 }
@@ -342,9 +293,9 @@ void Worker::enforce_memory_limits() {
   }
   next_memory_check_at_ = Clock::now() + kWeighInterval;
   for (auto& [token, job] : jobs_) {
-    if (memory_of(job.process.id) > options_.memory_bytes) {
+    if (memory_of(job.process.child.pid()) > options_.memory_bytes) {
       job.is_over_memory_limit = true;
-      ::kill(job.process.id, SIGKILL);
+      job.process.child.signal(SIGKILL);
     }
   }
 }
@@ -391,7 +342,7 @@ void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
       log_line(job.assignment.job + " has ended or was cancelled, or another worker has it");
       // A job that runs on Flink would keep running if we killed the local process that monitors
       // it. Send that process SIGTERM, so that it can stop the Flink job before it exits.
-      ::kill(job.process.id, job.assignment.runner.empty() ? SIGKILL : SIGTERM);
+      job.process.child.signal(job.assignment.runner.empty() ? SIGKILL : SIGTERM);
     }
   }
 }
@@ -405,21 +356,6 @@ void Worker::clean() {
     cleaning_ = std::async(std::launch::async, [this, started = std::exchange(started_jobs_, {})] {
       cleaner_.clean(started);
     });
-  }
-}
-
-void Worker::kill_all() {
-  const auto end = [](const Process& pid) {
-    ::kill(pid.id, SIGKILL);
-    ::waitpid(pid.id, nullptr, 0);
-    ::close(pid.socket);
-  };
-  for (const auto& [token, job] : jobs_) {
-    end(job.process);
-  }
-  jobs_.clear();
-  if (next_.id != 0) {
-    end(std::exchange(next_, {}));
   }
 }
 

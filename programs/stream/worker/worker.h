@@ -24,11 +24,10 @@
 
 #include "programs/stream/worker/assignment.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
+#include "programs/system/stop_signal.h"
+#include "programs/system/subprocess.h"
 
 namespace quorate::stream {
-
-// Parses a size such as 512MB or 2GiB. The units are powers of 1024, with or without the i.
-[[nodiscard]] std::optional<uint64_t> parse_memory_size(std::string_view text);
 
 // Returns the resident memory of a process and its descendants, excluding mapped files.
 [[nodiscard]] uint64_t memory_of(int pid);
@@ -74,16 +73,15 @@ class CheckpointCleaner {
 class Worker {
  public:
   [[nodiscard]] static Result<std::unique_ptr<Worker>> make(WorkerOptions options);
-  ~Worker();
 
-  // Runs until SIGTERM or SIGINT. Other workers then take over its jobs.
-  [[nodiscard]] Status run();
+  // Runs until a stop is requested. Other workers then take over its jobs.
+  [[nodiscard]] Status run(const system::GracefulStop& stop);
 
  private:
   using Clock = std::chrono::steady_clock;
   struct Process {
-    int id = 0;       // process id; 0: none
-    int socket = -1;  // its standard input
+    system::Descriptor socket;  // its standard input
+    system::Subprocess child;
   };
   struct RunningJob {
     Assignment assignment;
@@ -114,7 +112,6 @@ class Worker {
   void reap();
   // Periodically kills the jobs that exceed their memory limit.
   void enforce_memory_limits();
-  void kill_all();
 
   const WorkerOptions options_;
   const std::unique_ptr<Client> client_;

@@ -214,7 +214,7 @@ ExitCode kv_export(CommandContext& context) {
     if (!to_file) {
       return Status::success();
     }
-    return system::write_file(file->get(), bytes, arguments.words[0]);
+    return file->write(bytes);
   };
   const auto write = format == "json" ? export_json : export_resp;
   if (const Status status = write(context, output, exported); !status.ok()) {

@@ -3,13 +3,10 @@
 
 #include <openssl/err.h>
 #include <openssl/ssl.h>
-#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/un.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
-#include <csignal>
 #include <cstring>
 #include <filesystem>
 #include <fstream>
@@ -17,9 +14,9 @@
 #include <thread>
 
 #include "base/text.h"
-#include "programs/cli/external_program.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
+#include "programs/system/stop_signal.h"
 #include "redis/wire/reply.h"
 
 namespace quorate::cli {
@@ -105,24 +102,20 @@ Result<RedisUrl> RedisUrl::parse(std::string_view text) {
   if (slash + 1 < text.size() && !parse_whole_number(text.substr(slash + 1), url.db.emplace())) {
     return invalid_url;
   }
-  text = text.substr(0, slash);
-  if (const size_t colon = text.rfind(':'); colon != kNone && !text.ends_with(']')) {
-    url.port = text.substr(colon + 1);
-    text = text.substr(0, colon);
-  }
-  url.host = text;
-  uint16_t port = 0;
-  if (url.host.empty() || !parse_whole_number(url.port, port)) {
+  constexpr uint16_t kDefaultPort = 6379;
+  const std::optional<Address> address = parse_address(text.substr(0, slash), kDefaultPort);
+  if (!address.has_value()) {
     return invalid_url;
   }
+  url.address = *address;
   return url;
 }
 
 void RedisServerEndpoint::ConnectionCloser::operator()(BIO* socket) const { BIO_free_all(socket); }
 
 Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_file) {
-  (void)std::signal(SIGPIPE, SIG_IGN);
-  name_ = url.host + ":" + url.port;
+  system::ignore_broken_pipes();
+  name_ = url.address.text();
   socket_.reset(BIO_new_connect(name_.c_str()));
   if (socket_ == nullptr || BIO_do_connect(socket_.get()) != 1) {
     return Status(Code::kUnavailable, "cannot connect to " + name_ + ": " + socket_error_text());
@@ -133,7 +126,7 @@ Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_f
     (void)::setsockopt(descriptor, SOL_SOCKET, option, &kRedisSilence, sizeof(kRedisSilence));
   }
   if (url.is_tls) {
-    RETURN_IF_ERROR(add_tls(url.host, ca_file));
+    RETURN_IF_ERROR(add_tls(url.address.host, ca_file));
   }
   Strings handshake = {"PING"};
   if (!url.user.empty()) {
@@ -144,14 +137,14 @@ Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_f
   const Status status = run_one(handshake).status();
   if (status.message().find("NOAUTH") != std::string::npos) {
     return Status(status.code(),
-                  "the Redis at " + url.host +
+                  "the Redis at " + url.address.host +
                       " needs a password: put it into the URL, or set REDISCLI_AUTH");
   }
   return status;
 }
 
 bool RedisServerEndpoint::connect_unix(const std::string& path) {
-  (void)std::signal(SIGPIPE, SIG_IGN);
+  system::ignore_broken_pipes();
   name_ = "the server for the RDB file";
   sockaddr_un address{.sun_family = AF_UNIX, .sun_path = {}};
   path.copy(address.sun_path, sizeof(address.sun_path) - 1);
@@ -275,10 +268,7 @@ Status RedisChangeTracker::poll() {
 // ---- RdbLoaderProcess ---------------------------------------------------------------------------
 
 RdbLoaderProcess::~RdbLoaderProcess() {
-  if (pid_ > 0) {
-    (void)::kill(pid_, SIGKILL);
-    (void)::waitpid(pid_, nullptr, 0);
-  }
+  process_ = {};  // the server must be gone before its directory is removed
   if (std::error_code ignored; !directory_.empty()) {
     std::filesystem::remove_all(directory_, ignored);
   }
@@ -320,28 +310,21 @@ Status RdbLoaderProcess::start(const std::string& path, RedisServerEndpoint& pee
 }
 
 Status RdbLoaderProcess::try_program(const std::string& program, RedisServerEndpoint& peer) {
-  constexpr int kNotInstalled = 127;
   const std::string log = directory_ + "/" + program + ".log";
   const std::string socket = directory_ + "/socket";
-  Strings words = {program,    "--port",      "0",   "--unixsocket", socket, "--dir",
-                   directory_, "--save",      "",    "--logfile",    log,    "--loglevel",
-                   "warning",  "--databases", "1024"};
-  const std::vector<char*> arguments = make_argv(words);
-  pid_ = ::fork();
-  if (pid_ == 0) {
-    (void)::prctl(PR_SET_PDEATHSIG, SIGKILL);
-    ::execvp(arguments[0], arguments.data());
-    ::_exit(kNotInstalled);
+  const Strings words = {program,    "--port",      "0",   "--unixsocket", socket, "--dir",
+                         directory_, "--save",      "",    "--logfile",    log,    "--loglevel",
+                         "warning",  "--databases", "1024"};
+  Result<system::Subprocess> server = system::Subprocess::start({words});
+  if (!server.ok()) {
+    return Status(Code::kNotFound, "it is not installed, or cannot be started");
   }
-  int status = 0;
-  while (pid_ > 0 && ::waitpid(pid_, &status, WNOHANG) == 0) {
+  process_ = std::move(*server);
+  while (!process_.poll_exit().has_value()) {
     if (peer.connect_unix(socket) && peer.run_one({"DBSIZE"}).ok()) {  // DBSIZE fails while loading
       return Status::success();
     }
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
-  }
-  if (std::exchange(pid_, 0) < 0 || (WIFEXITED(status) && WEXITSTATUS(status) == kNotInstalled)) {
-    return Status(Code::kNotFound, "it is not installed, or cannot be started");
   }
   constexpr size_t kLinesShown = 2;
   Strings lines;

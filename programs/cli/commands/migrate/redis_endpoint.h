@@ -9,8 +9,10 @@
 #include <string>
 #include <vector>
 
+#include "base/parse.h"
 #include "kv/frontend/elements.h"
 #include "programs/cli/command_context.h"
+#include "programs/system/subprocess.h"
 
 struct bio_st;
 
@@ -49,8 +51,7 @@ struct RedisUrl {
   bool is_tls = false;
   std::string user = {};
   std::string password = {};
-  std::string host = {};
-  std::string port = "6379";
+  Address address = {};
   std::optional<uint32_t> db = {};
 
   [[nodiscard]] static Result<RedisUrl> parse(std::string_view text);
@@ -114,7 +115,7 @@ class RdbLoaderProcess {
   [[nodiscard]] Status try_program(const std::string& program, RedisServerEndpoint& peer);
 
   std::string directory_;
-  int pid_ = 0;
+  system::Subprocess process_;
 };
 
 }  // namespace quorate::cli

@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <bitset>
 #include <boost/json/serialize.hpp>
-#include <csignal>
 #include <cstdlib>
 #include <iterator>
 #include <map>
@@ -23,6 +22,7 @@
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 #include "programs/system/files.h"
+#include "programs/system/stop_signal.h"
 #include "redis/call.h"
 #include "redis/reply_allowance.h"
 
@@ -34,18 +34,6 @@ using kv::name_of_database;
 namespace {
 
 // ---- import ------------------------------------------------------------------------------------
-
-volatile std::sig_atomic_t stop_requested = 0;
-
-// Makes the first SIGINT or SIGTERM end --follow gracefully. Repeating the signal kills the
-// process.
-void finish_on_signal() {
-  struct sigaction action {};
-  action.sa_handler = [](int) { stop_requested = 1; };
-  action.sa_flags = static_cast<int>(SA_RESTART | SA_RESETHAND);
-  (void)::sigaction(SIGINT, &action, nullptr);
-  (void)::sigaction(SIGTERM, &action, nullptr);
-}
 
 // Passes commands on to a KeyWriter, and notes which keys exist in the source, and their sizes.
 class KeyRecordingSink final : public KeySink {
@@ -521,12 +509,12 @@ class RedisImport {
 
   Status follow() {
     RETURN_IF_ERROR(run_round(ImportPass::kRetry));
-    finish_on_signal();
+    stop_.emplace();
     print_failures();
     context_.io().error(
         "quorate: the copy is complete, and is being kept in sync. Stop the writers, and then "
         "press Ctrl-C or send SIGTERM to finish\n");
-    while (stop_requested == 0) {
+    while (!is_stopping()) {
       RETURN_IF_ERROR(run_round(ImportPass::kChanged));
       std::this_thread::sleep_for(std::chrono::milliseconds(20));
     }
@@ -645,14 +633,17 @@ class RedisImport {
     }
     for (const Database& database : databases_) {
       for (const auto& [key, reason] : database.failures) {
-        if (stop_requested != 0 || !changes_.keys.contains(key)) {
+        if (is_stopping() || !changes_.keys.contains(key)) {
           print_about_key(database, key, reason);
         }
       }
     }
   }
 
+  [[nodiscard]] bool is_stopping() const { return stop_.has_value() && stop_->is_requested(); }
+
   CommandContext& context_;
+  std::optional<system::GracefulStop> stop_;  // set once --follow has completed the copy
   const bool follows_;
   const bool mirrors_;
   const bool overwrites_;

@@ -1,18 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/engine/python/process.h"
 
-#include <fcntl.h>
 #include <poll.h>
-#include <spawn.h>
 #include <sys/socket.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
 #include <csignal>
 #include <cstring>
-#include <vector>
 
 #include "base/codec.h"
 #include "base/text.h"
@@ -25,7 +21,6 @@ namespace {
 // and its imports always gets at least this long, even if the user sets a shorter timeout.
 constexpr std::chrono::seconds kFunctionTimeout(60);
 constexpr uint64_t kResponseBytesMax = 1 << 30;
-constexpr int kChildSocket = 3;
 
 std::string option_of(const kernel::PythonFunction& function, const std::string& name) {
   const auto found = function.options.find(name);
@@ -36,18 +31,15 @@ std::string option_of(const kernel::PythonFunction& function, const std::string&
 }
 
 // Returns the environment variables that Python needs. Others are withheld, as they may be secrets.
-std::vector<char*> child_environment() {
+system::Environment child_environment() {
   constexpr std::string_view kPassed[] = {"PATH=", "HOME=",   "LANG=",  "LC_",
                                           "TZ=",   "TMPDIR=", "PYTHON", "LD_LIBRARY_PATH="};
-  std::vector<char*> variables;
-  for (char** entry = environ; *entry != nullptr; ++entry) {
-    if (std::ranges::any_of(kPassed, [variable = std::string_view(*entry)](std::string_view name) {
-          return variable.starts_with(name);
-        })) {
-      variables.push_back(*entry);
-    }
-  }
-  variables.push_back(nullptr);
+  system::Environment variables = system::inherited_environment();
+  std::erase_if(variables, [&kPassed](const auto& variable) {
+    return std::ranges::none_of(kPassed, [name = variable.first + "="](std::string_view prefix) {
+      return name.starts_with(prefix);
+    });
+  });
   return variables;
 }
 
@@ -102,7 +94,7 @@ PythonProcess::PythonProcess(std::string program, kernel::PythonFunction functio
 
 Status PythonProcess::start() {
   const std::lock_guard lock(mutex_);
-  if (child_ != 0) {
+  if (child_.pid() != 0) {
     return Status::success();
   }
   if (program_.empty()) {
@@ -126,35 +118,24 @@ Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
 }
 
 Status PythonProcess::spawn() {
-  int sockets[2];  // [0] is ours, [1] the child's
-  if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
-    return make_error(Code::kResourceExhausted,
-                      std::string("cannot start: ") + std::strerror(errno));
+  Result<system::SocketPair> sockets = system::make_socket_pair();
+  if (!sockets.ok()) {
+    return make_error(Code::kResourceExhausted, "cannot start: " + sockets.status().message());
   }
-  posix_spawn_file_actions_t actions;
-  ::posix_spawn_file_actions_init(&actions);
-  ::posix_spawn_file_actions_adddup2(&actions, sockets[1], kChildSocket);
   // Keep the child away from standard input and output, which carry the job's rows, and from all
-  // other descriptors, such as connections.
-  ::posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
-  ::posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
-  ::posix_spawn_file_actions_addclosefrom_np(&actions, kChildSocket + 1);
-  posix_spawnattr_t attributes;
-  ::posix_spawnattr_init(&attributes);
-  // The child gets its own process group, so that stop() also kills any processes that it starts.
-  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
-  const char* const words[] = {program_.c_str(), "-uc", kFunctionProgram, nullptr};
-  const int error = ::posix_spawnp(&child_, words[0], &actions, &attributes,
-                                   const_cast<char* const*>(words), child_environment().data());
-  ::posix_spawnattr_destroy(&attributes);
-  ::posix_spawn_file_actions_destroy(&actions);
-  ::close(sockets[1]);
-  if (error != 0) {
-    child_ = 0;
-    ::close(sockets[0]);
-    return make_error(Code::kUnavailable, "cannot start " + program_ + ": " + std::strerror(error));
+  // other descriptors, such as connections. With its own process group, stop() also kills the
+  // processes that it starts.
+  Result<system::Subprocess> child = system::Subprocess::start(
+      {{program_, "-uc", kFunctionProgram}, child_environment()}, {.input = system::kDevNull,
+                                                                   .output = STDERR_FILENO,
+                                                                   .channel = sockets->child.get(),
+                                                                   .has_own_group = true});
+  if (!child.ok()) {
+    return make_error(Code::kUnavailable,
+                      "cannot start " + program_ + ": " + child.status().message());
   }
-  socket_ = sockets[0];
+  child_ = std::move(*child);
+  socket_ = std::move(sockets->parent);
   return Status::success();
 }
 
@@ -192,18 +173,17 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
                         "rows needs more than " +
                             std::to_string(timeout_.count()) + " s, add WITH (timeout = SECONDS)");
     }
-    pollfd poll_fd{socket_, event, 0};
+    pollfd poll_fd{socket_.get(), event, 0};
     (void)::poll(&poll_fd, 1, 100);
     const ssize_t done = event == POLLIN
-                             ? ::recv(socket_, bytes, size, MSG_DONTWAIT)
-                             : ::send(socket_, bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
+                             ? ::recv(socket_.get(), bytes, size, MSG_DONTWAIT)
+                             : ::send(socket_.get(), bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
-      const int wait_status = stop();
-      return make_error(
-          Code::kUnavailable,
-          WIFSIGNALED(wait_status)
-              ? "has crashed: its process died of signal " + std::to_string(WTERMSIG(wait_status))
-              : "exited with code " + std::to_string(WEXITSTATUS(wait_status)));
+      const system::ExitStatus status = stop();
+      return make_error(Code::kUnavailable,
+                        status.signal != 0 ? "has crashed: its process died of signal " +
+                                                 std::to_string(status.signal)
+                                           : "exited with code " + std::to_string(status.code));
     }
     bytes += std::max<ssize_t>(done, 0);
     size -= static_cast<size_t>(std::max<ssize_t>(done, 0));
@@ -211,17 +191,13 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
   return Status::success();
 }
 
-int PythonProcess::stop() {
-  int wait_status = 0;
-  if (child_ != 0) {
-    ::kill(-child_, SIGKILL);
-    ::kill(child_, SIGKILL);  // in case the child has left its process group
-    while (::waitpid(child_, &wait_status, 0) < 0 && errno == EINTR) {
-    }
-    ::close(socket_);
-    child_ = 0;
+system::ExitStatus PythonProcess::stop() {
+  if (child_.pid() == 0) {
+    return {};
   }
-  return wait_status;
+  child_.signal(SIGKILL);
+  socket_.close();
+  return child_.join();
 }
 
 Status PythonProcess::make_error(Code code, const std::string& text) const {

@@ -18,6 +18,8 @@
 #include <utility>
 
 #include "programs/stream/engine/kernel/functions.h"
+#include "programs/system/descriptor.h"
+#include "programs/system/subprocess.h"
 
 namespace quorate::stream {
 
@@ -33,7 +35,6 @@ class PythonProcess {
 
   // `program` is the interpreter. If it is empty, Python is not allowed, and all calls fail.
   PythonProcess(std::string program, kernel::PythonFunction function);
-  ~PythonProcess() { stop(); }
   PythonProcess(const PythonProcess&) = delete;
   PythonProcess& operator=(const PythonProcess&) = delete;
 
@@ -57,8 +58,8 @@ class PythonProcess {
   [[nodiscard]] Result<Answer> exchange(std::string_view request, std::chrono::seconds timeout);
   // Sends or receives all of these bytes. `event` is POLLOUT or POLLIN.
   [[nodiscard]] Status transfer(char* bytes, size_t size, short event, Clock::time_point deadline);
-  // Kills the child, and returns its wait status.
-  int stop();
+  // Kills the child, and returns its exit status.
+  system::ExitStatus stop();
   [[nodiscard]] Status make_error(Code code, const std::string& text) const;
 
   const std::string program_;
@@ -67,8 +68,8 @@ class PythonProcess {
   // Serializes the calls of the Python function. They normally come from one thread, but a SQL
   // script can configure DuckDB to use several.
   std::recursive_mutex mutex_;
-  int child_ = 0;  // process id; 0 if not running
-  int socket_ = -1;
+  system::Descriptor socket_;
+  system::Subprocess child_;
 };
 
 }  // namespace quorate::stream
