@@ -449,7 +449,7 @@ class FleetDriver {
     parts.build_tree = build_tree_of(test);
     parts.required_files = std::move(extra_paths);
     parts.root = root_is_ancestor ? root : project.root;
-    parts.generated_folders = project.setup.cached_outputs;
+    parts.generated_folders = project.setup.outputs;
     parts.setup_folder = project.setup.folder;
     parts.ignored = project.ignored;
     if (const runner::ToolAdapter* const adapter = runner::find_adapter(test.tool)) {

@@ -10,8 +10,8 @@
 
 #include "base/text.h"
 #include "clients/http/json_bytes.h"
-#include "programs/runner/child.h"
 #include "programs/runner/fields.h"
+#include "programs/system/subprocess.h"
 #include "programs/worker/result_text.h"
 
 namespace quorate::worker {
@@ -507,7 +507,7 @@ std::string to_json(const RunPayload& run_payload) {
   put(setup, "command", run_payload.setup.command);
   put(setup, "folder", run_payload.setup.folder);
   put(setup, "lock", run_payload.setup.lock_files);
-  put(setup, "keep", run_payload.setup.cached_outputs);
+  put(setup, "keep", run_payload.setup.outputs);
   put(object, "setup", std::move(setup));
   return json::serialize(object);
 }
@@ -559,7 +559,7 @@ bool is_in_name_list(std::string_view name, std::string_view names) {
 
 std::vector<std::string> environment_to_send(std::string_view selection) {
   std::vector<std::string> lines;
-  for (const auto& [name, value] : runner::inherited_environment()) {
+  for (const auto& [name, value] : system::inherited_environment()) {
     const bool is_wanted = selection == "all"
                                ? !is_machine_specific(name)
                                : selection != "none" && is_in_name_list(name, selection);

@@ -52,12 +52,11 @@ struct TaskPayload {
 struct SetupCommand {
   std::string command;  // for the shell; empty: none
   std::string folder;
-  // Dependency lock files, such as package-lock.json. As long as they are unchanged, the worker can
-  // restore the command's output files from its cache instead of running the command again.
+  // Dependency lock files, such as package-lock.json. They are sent even if git ignores them.
   std::vector<std::string> lock_files;
-  // The outputs of the setup command that the worker caches, such as "node_modules". These file or
+  // The outputs of the setup command that are not sent, such as "node_modules". These file or
   // directory names match at any depth below `folder`.
-  std::vector<std::string> cached_outputs;
+  std::vector<std::string> outputs;
 };
 
 struct RunPayload {

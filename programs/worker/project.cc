@@ -445,10 +445,8 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
     const SetupCommand setup = {runner::text_of(*fields, "setup"), folder,
                                 runner::strings_of(runner::array_of(*fields, "lock")),
                                 runner::strings_of(runner::array_of(*fields, "keep"))};
-    if (setup.lock_files.empty() != setup.cached_outputs.empty() ||
-        (setup.command.empty() && !setup.lock_files.empty())) {
-      return project_error(
-          folder, "the fields 'lock' and 'keep' must be used together, and require 'setup'");
+    if (setup.command.empty() && !(setup.lock_files.empty() && setup.outputs.empty())) {
+      return project_error(folder, "the fields 'lock' and 'keep' require 'setup'");
     }
     for (const std::string& lock_file : setup.lock_files) {
       if (!has_file(folder, lock_file)) {

@@ -70,107 +70,13 @@ Result<system::Descriptor> start_orphan_killer(const std::string& env_marker) {
 
 constexpr Duration kSetupTimeout = Duration::seconds(3'600);
 
-// Runs a project's setup command, or restores its result from a cache. This is a separate process
-// because copying an environment takes seconds, and the worker's loop must not block.
-//
-// A setup may compile the project's own sources, so dependency lock files such as package-lock.json
-// do not determine its result. A cache entry therefore contains:
-//   files  everything that the command created or changed
-//   used   the paths that it read, listed or wrote
-//   seen   the state of those paths before it ran
-// An entry is reused only if `seen` still matches. Reads are detected from access times; if the
-// filesystem does not record them, every file counts as read. Nothing is cached if a file name
-// contains a control character, or if the command removed one of the client's files.
-//
-// No run may see a partial entry. An entry is therefore built and synced under a temporary name,
-// and is renamed again before its deletion. Each run gets its own copy of the files, because tests
-// may modify them. The eight newest entries are kept.
-constexpr const char* kSetupScript = R"sh(set -euf
-cache=$1 top=$2 folder=$3 what=$4 locks=$5
-shift 5
-IFS='
-'
-cd "$folder"
-[ -n "$locks" ] && [ -z "$(find "$top" -name '*[[:cntrl:]]*')" ] || exec "$@"
-sums=$(sha256sum -- $locks)
-entry=$cache/$(printf '%s\n' "$what" "$sums" | sha256sum | cut -c 1-32)
-part=$cache.part notes=$cache.notes
-cd "$top"
-mkdir -p "$cache"
-exec 9> "$cache.lock"
-flock 9
-rm -rf "$part" "$notes"
-mkdir "$part" "$notes"
-each() { list=$1; shift; xargs -r -d '\n' "$@" < "$list"; }
-seen() { awk -F '\t' 'FILENAME == ARGV[1] { used[$0]; next } $1 in used' "$1" "$notes/all"; }
-{
-  find . -printf '%p\t%y %m %l\n%h\thas %f\n'
-  find . -type f -exec sha256sum -z {} + | tr '\0' '\n' | sed -E 's/^(.{64})  (.*)/\2\t\1/'
-} | LC_ALL=C sort > "$notes/all"
-if [ -f "$entry/used" ] && seen "$entry/used" | cmp -s - "$entry/seen"; then
-  touch "$entry"
-  exec cp -a --reflink=auto --remove-destination "$entry/files/." .
-fi
-find . > "$notes/sent"
-find . ! -type d > "$notes/files"
-each "$notes/files" stat --printf '%n\t%a %i %.9Y\n' > "$notes/before"
-each "$notes/sent" touch -h -a -d @0
-touch -a -d @0 "$notes" "$notes/all"
-ls "$notes" | cat - "$notes/all" > /dev/null
-unread=0
-if stat -c %X "$notes" "$notes/all" | grep -qx 0; then unread=none; fi
-"$@" 9>&-
-each "$notes/sent" stat --printf '%n\t%X\n' > "$notes/read" 2> /dev/null || exit 0
-each "$notes/files" stat --printf '%n\t%a %i %.9Y\n' |
-  grep -vxFf "$notes/before" | cut -f 1 > "$notes/made"
-find . -printf '%p\t%h\n' | awk -F '\t' 'FILENAME == ARGV[1] { sent[$0]; next }
-  !($1 in sent) && $2 in sent { print $1 }' "$notes/sent" - >> "$notes/made"
-awk -F '\t' -v unread=$unread '$2 != unread { print $1 }' "$notes/read" |
-  cat - "$notes/made" > "$part/used"
-seen "$part/used" > "$part/seen"
-mkdir "$part/files"
-each "$notes/made" cp -a --reflink=auto --parents -t "$part/files" || exit 0
-sync -f "$part"
-[ ! -e "$entry" ] || mv "$entry" "$notes/old"
-mv "$part" "$entry"
-for old in $(ls -t "$cache" | tail -n +9); do
-  mv "$cache/$old" "$notes/$old"
-done
-rm -rf "$notes"
-)sh";
-
-std::string join_lines(const std::vector<std::string>& texts) {
-  std::string lines;
-  for (const std::string& text : texts) {
-    lines += text + "\n";
-  }
-  return lines;
-}
-
-// Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
-// of the worker, which need not exist yet.
+// Returns the process that runs a project's setup command on the uploaded files of a run.
 runner::LaunchSpec setup_command(const RunPayload& run_payload,
-                                 const UploadedInputs::LookupResult& files,
-                                 const std::string& cache) {
+                                 const UploadedInputs::LookupResult& files) {
   const SetupCommand& setup = run_payload.setup;
-  const auto mount = std::find_if(
-      files.mounts.begin(), files.mounts.end(),
-      [&](const MountPoint& each) { return (setup.folder + "/").starts_with(each.path + "/"); });
-  const std::string mount_root = mount == files.mounts.end() ? setup.folder : mount->path;
   runner::LaunchSpec command;
-  // The directory is part of the cache key, because a Python virtual environment embeds its own
-  // path.
-  command.words = {"sh",
-                   "-c",
-                   kSetupScript,
-                   "set-up",
-                   cache,
-                   to_host_path(files.mounts, mount_root),
-                   to_host_path(files.mounts, setup.folder),
-                   join_lines({mount_root, setup.folder, setup.command}),
-                   join_lines(setup.lock_files)};
-  command.words = runner::concat(runner::concat(command.words, files.command_prefix),
-                                 {setup.folder, "sh", "-c", setup.command});
+  command.words = runner::concat(files.command_prefix, {setup.folder, "sh", "-c", setup.command});
+  command.folder = to_host_path(files.mounts, setup.folder);
   command.environment = run_payload.environment;
   command.time_limit = kSetupTimeout;
   return command;
@@ -410,7 +316,7 @@ class Worker {
       process.id = ++last_process_id_;
       process.slot = setup->second.slot;
       process.names = {"set-up"};
-      process.command = setup_command(run_payload, files, options_.folder + "/setups");
+      process.command = setup_command(run_payload, files);
       pool_.start(process);
     }
     std::optional<runner::AttemptReport> report = setup->second.report;

@@ -276,38 +276,24 @@ def test_a_remote_command_can_report_thousands_of_test_results(remote):
 
 # ---- workers without preparation ----------------------------------------------------------------
 
-def test_the_setup_runs_once_for_each_lock_file(remote, tmp_path):
+def test_the_setup_runs_once_for_each_run(remote, tmp_path):
     remote.write("quorate-test.json", json.dumps({
         "setup": f"echo $(cat lock) >> {tmp_path}/setups; mkdir -p a/env; cp lock a/env",
         "lock": ["lock"], "keep": ["env"], "omit": ["a/env"]}))
     remote.write("a/env/of_the_client", "")
     remote.write("tests", "cmp lock a/env/lock && test ! -e a/env/of_the_client && rm a/env/lock\n")
     remote.fleet.workers[1].stop()
-    for lock in ("one", "one", "two", "one"):
+    for lock in ("one", "one", "two"):
         remote.write("lock", lock)
         remote.run("list", "tests", code=0)
-    assert (tmp_path / "setups").read_text() == "one\ntwo\n"
-
-
-def test_the_setup_runs_again_if_a_source_that_it_has_read_changes(remote, tmp_path):
-    remote.write("quorate-test.json", json.dumps({
-        "setup": f"echo >> {tmp_path}/setups; mkdir env; cat src/* | tee env/built > beside",
-        "lock": ["tests"], "keep": ["env"]}))
-    remote.write("tests", "cat src/* | cmp - env/built && cmp env/built beside\n")
-    remote.fleet.workers[1].stop()
-    for file, text, setups in (("src/a", "1", 1), ("other", "", 1), ("src/a", "2", 2),
-                               ("src/b", "3", 3), ("beside", "of the client", 4)):
-        remote.write(file, text)
-        remote.run("list", "tests", code=0)
-        if not os.statvfs(tmp_path).f_flag & (os.ST_NOATIME | os.ST_NODIRATIME):
-            assert len((tmp_path / "setups").read_text()) == setups, file
+    assert (tmp_path / "setups").read_text() == "one\none\ntwo\n"
 
 
 def git(project, *words):
     subprocess.run(["git", *words], cwd=project.folder, check=True)
 
 
-def test_sources_in_a_folder_named_like_a_cached_folder_are_always_sent(remote):
+def test_sources_in_a_folder_named_like_an_output_of_the_setup_are_always_sent(remote):
     remote.write("quorate-test.json", json.dumps(
         {"setup": "mkdir env", "lock": ["tests"], "keep": ["env"]}))
     remote.write("tests", "test -d env && grep good src/env/tracked src/env/new -c | grep -c :1 "
