@@ -694,7 +694,7 @@ void NodeRuntime::log_readiness(bool ready, const std::string& reason) {
   // stays unready, the wait restarts only after a warning has been logged.
   const bool is_same =
       reason == unready_reason_ || (!ready && !unready_reason_.empty() && !is_readiness_logged_);
-  if (!is_same) {
+  if (!is_same || unready_reason_since_ == Instant()) {
     unready_reason_ = reason;
     unready_reason_since_ = now;
     is_readiness_logged_ = false;
