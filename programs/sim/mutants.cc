@@ -129,7 +129,7 @@ constexpr MutantSpec kTable[] = {
      "a worker can still update a job that was reassigned"},
     {"stream_forgets_checkpoints", "streams", 20, "a restarted job ignores its checkpoint"},
     {"stream_skips_checkpoints", "streams", 20, "a checkpoint is accepted out of sequence"},
-    {"stream_repeats_the_hopeless", "streams", 20, "a job is retried after a permanent failure"},
+    {"stream_retries_fatal_errors", "streams", 20, "a job is retried after a permanent failure"},
     {"stream_loses_jobs", "streams", 20, "a dead worker's jobs are reassigned an hour late"},
     {"stream_ignores_heartbeats", "streams", 20, "a worker's lease expires despite its heartbeats"},
     // Bugs in the cache. Each description starts with the number of the violated rule in
@@ -152,7 +152,7 @@ constexpr MutantSpec kTable[] = {
      "10: a node keeps its lease session after it has missed an invalidation"},
     {"cache_new_home_writes_at_once", "cached_heirs", 20,
      "11: a new leader writes before the old cache leases have expired"},
-    {"cache_debtors_get_leases", "cached_links", 20,
+    {"cache_renews_without_ack", "cached_links", 20,
      "12: a node's lease is renewed although its acknowledgement is overdue"},
     {"cache_any_acknowledgement_counts", "cached", 100,
      "14: an acknowledgement is matched to the wrong invalidation"},

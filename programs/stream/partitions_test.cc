@@ -30,7 +30,7 @@ void expect_records(const KeyedRecordStore& partitions, const RecordLists& lists
 }
 
 TEST(Partitions, snapshots_taken_during_random_edits_restore_the_same_records_in_order) {
-  std::mt19937 bernoulli(1);
+  std::mt19937 random(1);
   KeyedRecordStore partitions;
   RecordLists lists;
   std::vector<std::string> pieces;

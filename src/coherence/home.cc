@@ -392,7 +392,7 @@ bool CacheHome::may_renew(GroupId id, size_t peer_index, Instant now, Leadership
     if ((write.pending_acks & bit_of(peer_index)) != 0) {
       queue_invalidation(id, write, peer_index);
       is_renewable = is_renewable && (now - write.started_at < options_.ack_timeout ||
-                                      MUTANT(cache_debtors_get_leases));  // [12]
+                                      MUTANT(cache_renews_without_ack));  // [12]
     }
   }
   // A leader that may have been deposed must not extend cache leases: its successor may change

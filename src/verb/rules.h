@@ -4,7 +4,7 @@
 // command, command-line flags and documentation are all derived from that list.
 //
 //   struct Extend {
-//     using Answer = Settled;
+//     using Answer = SettleResult;
 //     static constexpr Verb kVerb = {"extend", "Extend the lease of messages.", kToConsume};
 //     std::string_view queue = {};
 //     std::vector<Receipt> receipts = {};
@@ -21,7 +21,7 @@
 //      Rule::since. The field names are the public API, and are not part of the byte format.
 //   2. A field is required if its default value violates its rule.
 //   3. A verb without kVerb is internal: clients cannot call it.
-//   4. The fields of an unnamed struct, io("", self.who), count as fields of the outer struct.
+//   4. The fields of an unnamed struct, io("", self.owner), count as fields of the outer struct.
 //   5. Answers and stored records are declared in the same way. If clients should see an answer in
 //      another form than the encoded one, give it a method shown() that returns that form.
 //   6. If clients should write a list item in another form than the encoded one, give it a nested
@@ -69,6 +69,8 @@ struct Rule {
   std::string_view word = {};     // the name in Redis commands, if it differs
   // For a boolean: the words for false and true in Redis commands, such as "refuse|drop".
   std::string_view choice = {};
+  // For an enumeration: a former name of a value that is still accepted, as "former=current".
+  std::string_view alias = {};
   // For a timestamp: the names of extra response fields that show it relative to now.
   // `remaining_field` names the field for the remaining time, and `age_field` the field for the
   // elapsed time.

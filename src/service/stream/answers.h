@@ -48,7 +48,7 @@ inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::JobSt
     "waiting", "running", "finished", "failed", "cancelled"};
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::AttemptOutcome> = {
-    "finished", "broken", "hopeless", "returned", "full"};
+    "finished", "broken", "fatal", "returned", "full"};
 }  // namespace quorate::verb
 
 namespace quorate::service::stream {

@@ -595,7 +595,7 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
     }
     job_status.error = command.error;
     const bool is_permanent =
-        (command.outcome == AttemptOutcome::kFatal && !MUTANT(stream_repeats_the_hopeless)) ||
+        (command.outcome == AttemptOutcome::kFatal && !MUTANT(stream_retries_fatal_errors)) ||
         job_status.failures > spec.failures_max;
     job_status.state = is_permanent ? JobState::kFailed : JobState::kWaiting;
   }

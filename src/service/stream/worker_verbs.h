@@ -204,10 +204,11 @@ struct EndAttempt {
       .reply = "state"};
   static constexpr Rule kOutcome = {
       .text =
-          "How the attempt ended: finished, broken (transient error; the job is retried), hopeless "
+          "How the attempt ended: finished, broken (transient error; the job is retried), fatal "
           "(permanent error), returned (the worker hands the job back) or full (a sink is full; "
           "the job is retried until there is room).",
-      .example = R"("finished")"};
+      .example = R"("finished")",
+      .alias = "hopeless=fatal"};
   static constexpr Rule kError = {.max = limits::kStreamErrorBytesMax,
                                   .text = "The error message."};
   std::string_view worker = {};
