@@ -61,6 +61,21 @@ std::string require_one_of(Call& call, std::initializer_list<std::string_view> v
              "') - argument(s) must be one of the following: " + listed);
 }
 
+// The largest value is ten years, like verb::kFenceLifetimeMax.
+std::string require_fence_lifetime(Call& call) {
+  constexpr int64_t kSecondsMax = int64_t{3'650} * 24 * 3'600;
+  constexpr std::string_view kError =
+      "ERR CONFIG SET failed (possibly related to argument 'fence-lifetime') - argument must be "
+      "between 1 and 315360000 seconds";
+  const int64_t seconds = call.integer(2, kError);
+  Call::require(seconds >= 1 && seconds <= kSecondsMax, kError);
+  return std::to_string(seconds);
+}
+
+uint8_t level_of_setting(Arguments arguments) {
+  return (arguments[1] == kFenceLifetimeSetting ? kLevel3 : kLevel1).number();
+}
+
 // The internal command `_set name value`, by which CONFIG SET changes a setting of the keyspace.
 void put_setting(Call& call) {
   std::string value;
@@ -68,6 +83,8 @@ void put_setting(Call& call) {
     value = normalize_event_flags(call[2]);
   } else if (call[1] == kPopsSetting) {
     value = require_one_of(call, {"held", "once"});
+  } else if (call[1] == kFenceLifetimeSetting && call.context.level >= kLevel3.number()) {
+    value = require_fence_lifetime(call);
   } else {
     Call::require(call[1] == kPolicySetting, kSyntaxError);
     value = require_one_of(call, {"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
@@ -92,7 +109,8 @@ constexpr Command kServerCommands[] = {
      "Selects a database, from 0 to 15.", select_db},
     {"time", 1, kAlways, kNoKey, "server", "2.6.0", kLevel1, "Returns the time of the cluster.",
      server_time},
-    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", kLevel1, "", put_setting},
+    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", kLevel1.with(level_of_setting), "",
+     put_setting},
     {"_get", 2, kInternal, kNoKey, "server", "", kLevel1, "", get_setting},
 };
 

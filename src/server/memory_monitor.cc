@@ -79,6 +79,7 @@ void MemoryMonitor::check(const std::vector<GroupId>& groups) {
   usage_ = measure(groups);
   used_peak_ = std::max(used_peak_, usage_.used);
   update_refused_services();
+  explain_shortage();
   publish_metrics();
 }
 
@@ -198,6 +199,11 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
         bytes = memory.used_bytes;
       }
       usage.used_by_service[static_cast<size_t>(service.id)] += bytes;
+      if (service.fences != nullptr && hosted_machine != nullptr) {
+        const verb::FenceTotals fences = service.fences(*hosted_machine);
+        usage.fences[static_cast<size_t>(service.id)].count += fences.count;
+        usage.fences[static_cast<size_t>(service.id)].bytes += fences.bytes;
+      }
     }
   }
   return usage;
@@ -285,6 +291,19 @@ void MemoryMonitor::update_refused_services() {
                     {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", message}});
 }
 
+// Deleting data does not free fences, so the error names them if they fill the memory.
+void MemoryMonitor::explain_shortage() const {
+  for (const verb::ServiceInfo& service : all_services()) {
+    const auto number = static_cast<size_t>(service.id);
+    Status error;
+    if (refused_services_[number]) {
+      error = usage_.fences[number].shortage_error(usage_.used_by_service[number],
+                                                   service.fence_setting);
+    }
+    deps_.node.set_shortage_error(service.id, std::move(error));
+  }
+}
+
 void MemoryMonitor::publish_metrics() const {
   Metrics& metrics = deps_.metrics;
   set_gauge(metrics, "quorate_state_bytes", "Memory used by the state of this node's replicas.",
@@ -297,10 +316,20 @@ void MemoryMonitor::publish_metrics() const {
   set_counter(metrics, "quorate_state_evicted_keys_total",
               "Keys that this node's replicas have evicted.", usage_.evicted_keys);
   for (const verb::ServiceInfo& service : all_services()) {
+    const auto number = static_cast<size_t>(service.id);
+    const Labels labels = {{"service", std::string(service.name.singular)}};
     metrics
         .gauge("quorate_service_bytes", "The part of quorate_state_bytes that a service holds.",
-               {{"service", std::string(service.name.singular)}})
-        .set(static_cast<int64_t>(usage_.used_by_service[static_cast<size_t>(service.id)]));
+               labels)
+        .set(static_cast<int64_t>(usage_.used_by_service[number]));
+    if (service.fences != nullptr) {
+      metrics.gauge("quorate_service_fences", "Fences that this node's replicas remember.", labels)
+          .set(static_cast<int64_t>(usage_.fences[number].count));
+      metrics
+          .gauge("quorate_service_fence_bytes",
+                 "The part of quorate_service_bytes that fences use.", labels)
+          .set(static_cast<int64_t>(usage_.fences[number].bytes));
+    }
   }
 }
 

@@ -22,6 +22,7 @@
 #include "meta/api.h"
 #include "node/node.h"
 #include "server/logger.h"
+#include "verb/fence.h"
 
 namespace quorate::server {
 
@@ -58,6 +59,10 @@ class MemoryMonitor {
   [[nodiscard]] uint64_t evicted_keys() const { return usage_.evicted_keys; }
   [[nodiscard]] uint64_t expired_keys() const { return usage_.expired_keys; }
   [[nodiscard]] uint64_t used_bytes_peak() const { return used_peak_; }
+  // The fences of keys; those of queues are only in the metrics.
+  [[nodiscard]] const verb::FenceTotals& fences() const {
+    return usage_.fences[static_cast<size_t>(state::ServiceId::kKv)];
+  }
 
  private:
   struct Usage {
@@ -66,6 +71,7 @@ class MemoryMonitor {
     uint64_t evicted_keys = 0;
     uint64_t expired_keys = 0;
     std::array<uint64_t, state::kServicesMax> used_by_service = {};  // parts of `used`
+    std::array<verb::FenceTotals, state::kServicesMax> fences = {};  // by service
   };
 
   void check(const std::vector<GroupId>& groups);
@@ -75,6 +81,7 @@ class MemoryMonitor {
   void evict(const std::vector<GroupId>& groups);
   [[nodiscard]] node::HeartbeatReport::MemoryPressure local_pressure() const;
   void update_refused_services();
+  void explain_shortage() const;
   void publish_metrics() const;
 
   const Dependencies deps_;

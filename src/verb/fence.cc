@@ -64,8 +64,10 @@ Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& pre
                       std::to_string(previous.largest.value()) +
                       ", which a later holder has already used");
   }
-  const Stamp end = at + lifetime;
-  if (is_live && fence.token == previous.largest && end - previous.end < lifetime / kEndSteps) {
+  // The end lies a step ahead, so that the whole lifetime is left after a write that keeps it.
+  const Duration step = lifetime / kEndSteps;
+  const Stamp end = at + lifetime + (context.level >= kFenceLifetimeLevel ? step : Duration());
+  if (is_live && fence.token == previous.largest && end - previous.end < step) {
     return previous;
   }
   return FenceWatermark{fence.token, is_live ? std::max(previous.end, end) : end};

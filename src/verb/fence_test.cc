@@ -41,7 +41,7 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
   };
   for (const auto& row : kRows) {
     const Result<FenceWatermark> after =
-        check_fence(with(row.token), row.before, {kNow, {}}, kWeek);
+        check_fence(with(row.token), row.before, {.at = kNow, .index = {}, .level = 2}, kWeek);
     ASSERT_EQ(after.ok(), row.passes) << row.what;
     if (row.passes) {
       EXPECT_EQ(*after, row.after) << row.what;
@@ -49,6 +49,20 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
       EXPECT_EQ(after.status().code(), Code::kPreconditionFailed) << row.what;
     }
   }
+}
+
+TEST(fence, a_fence_lasts_its_whole_lifetime_after_each_use_and_is_seldom_rewritten) {
+  constexpr Duration kLifetime = Duration::seconds(80);
+  FenceWatermark watermark;
+  int changes = 0;
+  for (Stamp now = kNow; now < kNow + kLifetime; now = now + Duration::seconds(1)) {
+    const FenceWatermark next = *check_fence(with(7), watermark, {now, {}}, kLifetime);
+    EXPECT_GE(next.end, now + kLifetime);
+    EXPECT_LE(next.end, now + kLifetime + kLifetime / 8);
+    changes += next == watermark ? 0 : 1;
+    watermark = next;
+  }
+  EXPECT_EQ(changes, 8);
 }
 
 TEST(fence, the_error_names_both_tokens) {

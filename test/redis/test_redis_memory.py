@@ -227,3 +227,38 @@ def test_a_write_succeeds_at_once_after_the_limit_was_raised(directory):
         time.sleep(0.5)  # all nodes report their shortage
         client.execute_command("CONFIG", "SET", "maxmemory", "100mb")
         assert reply_to(client, "SET", "new", "value") == b"OK"
+
+
+def test_fences_that_fill_the_memory_are_named_and_outlive_a_shorter_lifetime(directory):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        client = redis.Redis(port=node.resp, socket_timeout=60)
+        assert client.config_get("fence-lifetime") == {"fence-lifetime": "604800"}
+        batch = client.pipeline(transaction=False)
+        for number in range(5_000):
+            batch.execute_command("FENCE", f"{number}:{'x' * 200}", 5, "SET", "key", "value")
+        batch.execute()
+        client.flushall()
+        client.config_set("maxmemory", "1mb")
+        for refused in (lambda: client.set("new", 1), lambda: client.rpush("list", 1),
+                        lambda: client.eval("return redis.call('set', 'new', 1)", 0)):
+            with pytest.raises(redis.ResponseError, match="5000 fences .* SET fence-lifetime"):
+                refused()
+        assert "5000 fences" in node.client(30).put("/v1/kv/new", "1").body.decode()
+        info = client.info("memory")
+        assert info["fences"] == metric(node, 'quorate_service_fences{service="kv"}') == 5_000
+        assert 2 * MIB < info["used_memory_fences"] < info["used_memory"]
+
+        client.config_set("maxmemory", 0)
+        with pytest.raises(redis.ResponseError, match="between 1 and"):
+            client.config_set("fence-lifetime", 0)
+        client.config_set("fence-lifetime", 1)
+        node.kill()
+        cluster.start()
+        client = redis.Redis(port=node.resp, db=3, socket_timeout=60)
+        client.execute_command("FENCE", "short", 5, "SET", "key", "value")
+        cluster.wait(lambda: reply_to(client, "FENCE", "short", 4, "GET", "key") != b"value"
+                     and "the short fence is still there")
+        cluster.wait(lambda: client.info("memory")["fences"] != 5_000 and "a short fence is left")
+        client = redis.Redis(port=node.resp, socket_timeout=60)
+        assert "fenced off" in reply_to(client, "FENCE", f"0:{'x' * 200}", 4, "GET", "key")

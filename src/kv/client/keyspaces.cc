@@ -29,6 +29,11 @@ Status is_database(const std::string& name) {
                     "': it cannot be created, changed or dropped separately from that keyspace");
 }
 
+Status ids_used_up() {
+  return Status(Code::kQuotaExceeded, "all " + std::to_string(kBeforeDatabases) +
+                                          " keyspace ids are used up; an id is never reused");
+}
+
 bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
 
 Keyspace default_keyspace() {
@@ -48,7 +53,7 @@ Result<Keyspace> from_catalog_object(const meta::CatalogObject& object) {
   keyspace.settings = *settings;
   keyspace.created_at = object.created_at;
   if (!is_default(object.name) && object.id > kBeforeDatabases) {
-    return Status(Code::kQuotaExceeded, "all keyspace ids are used up");
+    return ids_used_up();
   }
   if (!is_default(object.name)) {
     keyspace.id = KeyspaceId(static_cast<uint32_t>(object.id));
@@ -329,6 +334,13 @@ void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done)
 }
 
 void Keyspaces::create_object(const CreateRequest& create_request, const Shared& done) {
+  // An object with too large an id would occupy the name, although nobody could use or drop it.
+  const auto* const catalogue = machine_cast<meta::State>(
+      proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}})
+          .machine);
+  if (catalogue != nullptr && catalogue->object_id_last() >= kBeforeDatabases) {
+    return (*done)(ids_used_up(), {});
+  }
   KeyspaceSettings settings;
   apply_update(create_request.requested, settings);
   meta_.apply(

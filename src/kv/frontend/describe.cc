@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "kv/frontend/describe.h"
 
+#include <algorithm>
 #include <map>
 #include <string>
 
@@ -35,6 +36,11 @@ std::map<std::string, kv::KeyspaceId> keyspace_ids_by_name(const LocalReadView& 
 }
 
 void report_keyspaces(const LedMachines& led, Metrics& metrics) {
+  if (const auto* const catalogue = machine_cast<meta::State>(led.catalogue.machine)) {
+    const uint64_t used = std::min<uint64_t>(catalogue->object_id_last(), kBeforeDatabases);
+    metrics.gauge("quorate_kv_keyspace_ids_left", "How many more keyspaces can ever be created.")
+        .set(static_cast<int64_t>(kBeforeDatabases - used));
+  }
   for (const auto& [name, id] : keyspace_ids_by_name(led.catalogue)) {
     kv::KeyspaceUsage sum;
     for (const LocalReadView& view : led.machines) {
@@ -76,7 +82,10 @@ ServiceInfo describe_kv() {
           .console_summary = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
             const kv::KeyspaceUsage usage = machine_cast<kv::State>(&machine)->usage();
             return {{{"keys", usage.keys}, {"bytes", usage.bytes}}};
-          }};
+          },
+          .fences =
+              [](const AnyMachine& machine) { return machine_cast<kv::State>(&machine)->fences(); },
+          .fence_setting = kFenceSettingAdvice};
 }
 
 }  // namespace quorate::kv

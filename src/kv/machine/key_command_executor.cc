@@ -9,6 +9,8 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "base/text.h"
+#include "redis/messages.h"
 
 namespace quorate::kv {
 
@@ -307,6 +309,23 @@ bool compare_holds(const KeyStore& keys, const Compare& compare, KeyspaceId keys
 
 // ---- fences -------------------------------------------------------------------------------------
 
+namespace {
+
+// The fences of write-back caches belong to the cluster, so the setting does not apply to them.
+Duration fence_lifetime(const KeyStore& keys, KeyspaceId keyspace, const Fence& fence) {
+  const std::string key = redis::meta_rows_prefix(parent_keyspace(keyspace).value()) +
+                          static_cast<char>(redis::MetaRowKind::kSettings) +
+                          std::string(redis::kFenceLifetimeSetting);
+  uint32_t seconds = 0;
+  if (fence.domain == kCacheFences ||
+      !parse_whole_number(keys.table().find(key).value_or(""), seconds)) {
+    return kFenceKept;
+  }
+  return Duration::seconds(seconds);
+}
+
+}  // namespace
+
 Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence,
                               const ApplyContext& context) {
   RETURN_IF_ERROR(keys.keyspaces().check_not_dropped(keyspace));
@@ -314,7 +333,8 @@ Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& 
   const Table::LookupHint hint = keys.table().locate(key);
   const FenceWatermark before =
       hint.found() ? watermark_of(keys.table().record(hint)) : FenceWatermark{};
-  const Result<FenceWatermark> after = check_fence(fence, before, context, kFenceKept);
+  const Result<FenceWatermark> after =
+      check_fence(fence, before, context, fence_lifetime(keys, keyspace, fence));
   RETURN_IF_ERROR(after);
   if (*after == before) {
     return Status::success();

@@ -733,8 +733,9 @@ Status RedisStore::check_growth() const {
   const bool starts_with_pop = starts_with_pop_.value_or(false);
   if (bytes > 0 && (batch_->growth == RedisBatch::GrowthPolicy::kNone ||
                     (batch_->growth == RedisBatch::GrowthPolicy::kToDrain && !starts_with_pop))) {
-    return Status(Code::kQuotaExceeded, std::string(info_of(Reason::kShortOfMemory).message),
-                  Reason::kShortOfMemory);
+    const Status error = keys_.keyspaces().fences().shortage_error(nominal_bytes(keys_.table()),
+                                                                   kFenceSettingAdvice);
+    return Status(Code::kQuotaExceeded, error.message(), error.reason());
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
     RETURN_IF_ERROR(keys_.check_room(parent_, has_more_keys ? 1 : 0, bytes, now_, true));
@@ -984,8 +985,9 @@ bool RedisExecutor::must_evict(KeyspaceId parent) const {
 
 bool RedisExecutor::is_eviction_due() const {
   return bytes_over_goal() > 0 ||
-         std::ranges::any_of(rows_.eviction().policies(),
-                             [this](const auto& it) { return must_evict(it.first); });
+         (keys_.keyspaces().has_any_quota() &&
+          std::ranges::any_of(rows_.eviction().policies(),
+                              [this](const auto& it) { return must_evict(it.first); }));
 }
 
 // Picks the keyspace to evict from, with a probability proportional to its evictable bytes.

@@ -146,6 +146,7 @@ constexpr ConfigParameter kSettings[] = {
                       return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
                     }),
     {"databases", SettingKind::kFixed, "16"},
+    {redis::kFenceLifetimeSetting, SettingKind::kKeyspace, "604800"},
     ignored_parameter("hash-max-listpack-entries", "128", "hash-max-ziplist-entries"),
     ignored_parameter("hash-max-listpack-value", "64", "hash-max-ziplist-value"),
     ignored_parameter("hll-sparse-max-bytes", "3000"),
@@ -403,6 +404,10 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
                                           : value_error(client, *setting, arguments[at + 1]));
     if (!reason.empty()) {
       return target.fail(config_set_error(name, reason));
+    }
+    if (const uint8_t level = verb::kFenceLifetimeLevel;
+        setting->name == redis::kFenceLifetimeSetting && client.context().active_level() < level) {
+      return target.fail("ERR " + state::not_finalized_error(setting->name, level));
     }
     if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
       return target.fail(error);

@@ -113,6 +113,8 @@ void add_memory(const InfoSources& sources, InfoWriter& writer) {
     add_size("used_memory", stats.state_bytes);
     add_size("used_memory_rss", stats.resident_bytes);
     add_size("used_memory_peak", std::max(stats.state_bytes_peak, stats.state_bytes));
+    writer.line("used_memory_fences", stats.fence_bytes);
+    writer.line("fences", stats.fences);
     add_size("total_system_memory", stats.system_bytes);
     writer.line("mem_fragmentation_ratio",
                 format_quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
