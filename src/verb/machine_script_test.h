@@ -35,6 +35,9 @@ inline Duration duration_of(const testing::Line& line, std::string_view option,
 template <class State>
 class MachineScript : public testing::TranscriptInterpreter, public HeartbeatView {
  public:
+  // `level` is the format level at which the commands are applied.
+  void set_level(uint8_t level) { level_ = level; }
+
   std::string run(const testing::Line& line) final {
     if (line.verb == "advance") {
       now_ = now_ + Duration::micros(testing::parse_duration_micros(line.arg(0)));
@@ -92,7 +95,7 @@ class MachineScript : public testing::TranscriptInterpreter, public HeartbeatVie
     ++index_;
     EXPECT_TRUE(apply_with_twin(*machine_, *make(), [&](AnyMachine& replica) {
       answer_.clear();
-      return replica.apply(bytes, {now_, index_}, &answer_);
+      return replica.apply(bytes, {.at = now_, .index = index_, .level = level_}, &answer_);
     }));
     machine_->check_invariants();
     return read_answer<Answer>(answer_);
@@ -106,6 +109,7 @@ class MachineScript : public testing::TranscriptInterpreter, public HeartbeatVie
   std::map<std::string, Stamp> heard_;  // the last heartbeat of each subject
   Stamp now_ = Stamp::from_millis(1'000'000);
   Index index_;
+  uint8_t level_ = kFormatLevel;
   std::string answer_;
 };
 

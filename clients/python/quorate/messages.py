@@ -44,6 +44,7 @@ class Configuration(TypedDict, total=False):
     bytes_max: int
     drops_oldest: bool
     paused: bool
+    fence_lifetime: float          # seconds
 
 
 @dataclass(frozen=True)
@@ -143,7 +144,7 @@ class Messages:
     def configure(self, settings: Configuration) -> Call[bool]:
         """The result is True if the queue was created."""
         only(settings, Configuration.__optional_keys__)
-        times = ("lease", "ttl", "dedup_window")
+        times = ("lease", "ttl", "dedup_window", "fence_lifetime")
         row = {name: duration(cast(float, value)) if name in times else value
                for name, value in dict(settings).items()}
         return self._keys.write("PUT", self._path, lambda answer: bool(answer.json()["created"]),

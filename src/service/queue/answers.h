@@ -29,6 +29,8 @@ struct Settings {
   bool drops_oldest = false;
   bool is_paused = false;
   uint64_t partitions = 1;
+  Duration fence_lifetime = {};  // zero: kFenceKept
+  static constexpr Rule kAppended = {.since = 1, .omit_default = true};
   static void fields(auto& self, auto& io) {
     io("lease", self.lease);
     io("deliveries_max", self.deliveries_max);
@@ -39,6 +41,7 @@ struct Settings {
     io("drops_oldest", self.drops_oldest);
     io("paused", self.is_paused);
     io("partitions", self.partitions);
+    io("fence_lifetime", self.fence_lifetime, kAppended);
   }
   bool operator==(const Settings&) const = default;
 };
@@ -251,12 +254,13 @@ struct RunDueResult {
 
 inline constexpr Rule kOldest = {.age_field = "oldest_age", .omit_default = true};
 struct QueueDetails {
+  static constexpr Verb kInternal = {.name = "queue_details", .text = {}, .version = 1};
   QueueIncarnation number = {};
   Settings settings = {};
   MessageCounts counts = {};
   Stamp oldest = {};  // when the oldest live message was produced; zero if none
   static void fields(auto& self, auto& io) {
-    io("number", self.number, kInternal);
+    io("number", self.number, queue::kInternal);
     io("settings", self.settings);
     MessageCounts::fields(self.counts, io);
     io("oldest", self.oldest, kOldest);

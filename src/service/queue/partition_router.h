@@ -40,15 +40,19 @@ namespace quorate::service::queue {
 
 [[nodiscard]] inline Configure make_configure_command(std::string_view queue,
                                                       const Settings& settings) {
-  return {.queue = queue,
-          .lease = settings.lease,
-          .deliveries_max = settings.deliveries_max,
-          .ttl = settings.ttl,
-          .dedup_window = settings.dedup_window,
-          .messages_max = settings.messages_max,
-          .bytes_max = settings.bytes_max,
-          .drops_oldest = settings.drops_oldest,
-          .paused = settings.is_paused};
+  Configure command = {.queue = queue,
+                       .lease = settings.lease,
+                       .deliveries_max = settings.deliveries_max,
+                       .ttl = settings.ttl,
+                       .dedup_window = settings.dedup_window,
+                       .messages_max = settings.messages_max,
+                       .bytes_max = settings.bytes_max,
+                       .drops_oldest = settings.drops_oldest,
+                       .paused = settings.is_paused};
+  if (settings.fence_lifetime != Duration()) {
+    command.fence_lifetime = settings.fence_lifetime;
+  }
+  return command;
 }
 [[nodiscard]] inline Status fence_unsupported_error() {
   return Status(Code::kInvalidArgument, "a queue with partitions does not support a fence");

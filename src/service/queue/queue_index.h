@@ -91,19 +91,35 @@ class ReadySet {
   return {limits::kQueuePriorityMax - message.priority, id};
 }
 
+// The share of one queue in a QueueSummary (queue_summary.h).
+struct SummaryShare {
+  QueueStats stats = {};
+  size_t memory_bytes = 0;
+  Stamp remove_at = Stamp::never();
+  bool operator==(const SummaryShare&) const = default;
+};
+
 struct Queue {
   std::string_view name = {};  // points into the key of the map
   QueueRecord record = {};
   ReadySet ready = {};
   // For each ordering key, the ids of its live messages. Only the first one may be delivered.
   std::map<std::string, std::set<MessageId>, std::less<>> ids_by_key = {};
-  uint64_t live_bytes = 0;  // size of the records and bodies of live messages
-  bool is_dirty = false;    // the record has changed and must be saved
+  uint64_t live_bytes = 0;             // size of the records and bodies of live messages
+  uint64_t dedup_and_fence_count = 0;  // the records for which is_dedup_or_fence() is true
+  SummaryShare share = {};             // as of the last QueueSummary::update()
+  bool is_changed = false;             // the current command has changed the queue
+  bool is_dirty = false;               // that includes its record, which must be saved
 
   [[nodiscard]] MessageCounts& counts() { return record.counts; }
   [[nodiscard]] const MessageCounts& counts() const { return record.counts; }
   [[nodiscard]] uint64_t live_count() const {
     return counts().waiting + counts().delayed + counts().in_flight;
+  }
+  // True if nobody has configured the queue, and it stores nothing that a later command needs.
+  [[nodiscard]] bool is_unused() const {
+    return live_count() + counts().dead + dedup_and_fence_count == 0 && !record.is_configured &&
+           record.settings == Settings();
   }
 };
 

@@ -31,7 +31,9 @@ struct Configure {
       .http = "PUT /v1/queues/{queue...}",
       .word = "set",
       .reply = "ok",
-      .cli_text = "{created?created:changed}"};
+      .cli_text = "{created?created:changed}",
+      .version = 1,
+      .levels = {0, kFenceLifetimeLevel}};
   static constexpr Rule kOwnLease = {.min = 1,
                                      .max = limits::kSessionTtlMillisMax,
                                      .text = "Default acknowledgement timeout (default: 30s).",
@@ -69,6 +71,12 @@ struct Configure {
           "Number of partitions (default: 1). It must not exceed the number of Raft groups, and "
           "can be set only while the queue is empty.",
       .example = "4"};
+  static constexpr Rule kFenceLifetime = {
+      .min = kFenceLifetimeMin.millis(),
+      .max = kFenceLifetimeMax.millis(),
+      .text = "How long a fencing token is remembered after its last use (default: 7d).",
+      .example = R"("1d")",
+      .since = 1};
 
   std::string_view queue = {};
   std::optional<Duration> lease = {};
@@ -80,6 +88,7 @@ struct Configure {
   std::optional<bool> drops_oldest = {};
   std::optional<bool> paused = {};
   std::optional<uint64_t> partitions = {};
+  std::optional<Duration> fence_lifetime = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("lease", self.lease, kOwnLease);
@@ -91,6 +100,7 @@ struct Configure {
     io("drops_oldest", self.drops_oldest, kDrops);
     io("paused", self.paused, kPaused);
     io("partitions", self.partitions, kPartitions);
+    io("fence_lifetime", self.fence_lifetime, kFenceLifetime);
   }
   bool operator==(const Configure&) const = default;
 };
@@ -194,7 +204,8 @@ struct Drop {
 };
 
 // Processes up to `limit` timers (message delays, delivery leases and TTLs) that are due at or
-// before `through`. The leader proposes this command.
+// before `through`. From format level 3 on, it also removes up to `limit` unused queues that are
+// due. The leader proposes this command.
 struct RunDue {
   using Answer = RunDueResult;
   Stamp through = {};

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/queue/record.h"
 
+#include "verb/fence.h"
+
 #include "base/limits.h"
 #include "verb/bytes.h"
 
@@ -14,6 +16,10 @@ constexpr uint8_t kPriorityMask = 0x0f;
 }  // namespace
 
 std::string counters_key() { return std::string(1, static_cast<char>(RecordKind::kNumbers)); }
+
+std::string removed_counts_key() {
+  return std::string(1, static_cast<char>(RecordKind::kRemovedCounts));
+}
 
 std::string queue_key(std::string_view name) {
   std::string key(1, static_cast<char>(RecordKind::kQueue));
@@ -43,12 +49,13 @@ std::string key_of(RecordKind kind, QueueIncarnation queue, std::string_view nam
 bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   Reader reader(key);
   const uint8_t kind = reader.u8();
-  if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kWriter)) {
+  if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kRemovedCounts)) {
     return false;
   }
   parsed_key.kind = static_cast<RecordKind>(kind);
   switch (parsed_key.kind) {
-    case RecordKind::kNumbers: return reader.done();
+    case RecordKind::kNumbers:
+    case RecordKind::kRemovedCounts: return reader.done();
     case RecordKind::kQueue:
       parsed_key.name = reader.rest();
       return !parsed_key.name.empty() && parsed_key.name.size() <= limits::kNameBytesMax;
@@ -183,7 +190,8 @@ bool parse(std::string_view record, DeliveryState& delivery_state) {
 
 bool parse(std::string_view record, QueueRecord& queue) {
   return read_value(record, queue) && !queue.number.none() &&
-         queue.partition < queue.settings.partitions;
+         queue.partition < queue.settings.partitions &&
+         queue.settings.fence_lifetime <= kFenceLifetimeMax;
 }
 
 bool parse(std::string_view record, DedupRecord& dedup) {

@@ -15,6 +15,8 @@
 //   dedup id        5, queue varint, id text           -> DedupRecord
 //   fence mark      6, queue varint, name (fence.h)    -> mark (fence.h)
 //   writer mark     7, queue varint, name of writer    -> last sequence number, as a mark (fence.h)
+//   removed counts  8                                  -> MessageCounts: the sums over the queues
+//                                                         that were removed as unused
 //
 // A long body is "spilled": it is stored outside the table (spill.h), preceded by the time at which
 // the message was produced. In place of the body, the record then holds a reference: the address
@@ -48,6 +50,7 @@ enum class RecordKind : char {
   kDedup = 5,
   kMark = 6,
   kWriter = 7,
+  kRemovedCounts = 8,
 };
 
 // Returns true for the records that serve to reject duplicate or stale writes: deduplication ids,
@@ -58,6 +61,7 @@ enum class RecordKind : char {
 }
 
 [[nodiscard]] std::string counters_key();
+[[nodiscard]] std::string removed_counts_key();
 [[nodiscard]] std::string queue_key(std::string_view name);
 // Returns the table key of a message, of its delivery state (kDeliveryState), or of a dead message.
 [[nodiscard]] std::string key_of(RecordKind kind, QueueIncarnation queue, MessageId id);
@@ -123,6 +127,11 @@ struct QueueRecord {
   MessageCounts counts = {};
   uint64_t partition = 0;    // the index of this partition
   bool is_dropping = false;  // being dropped; accepts no more messages (Drop::prepares)
+  // Configure sets this flag from format level 3 on. Before, only changed settings show it.
+  bool is_configured = false;
+  // If the queue is unused (Queue::is_unused()), the time of its removal. Zero otherwise, and for
+  // a queue that became unused before format level 3, which is due at once.
+  Stamp remove_at = {};
 
   // Allocates the next message id. Ids increase in steps of the partition count, such as 1, 5, 9
   // for four partitions, so that id % partitions always identifies this partition.
@@ -138,6 +147,9 @@ struct QueueRecord {
     io("counts", self.counts);
     io("partition", self.partition);
     io("leaving", self.is_dropping);
+    io("configured", self.is_configured, Settings::kAppended);
+    io("remove_at", self.remove_at, Settings::kAppended);
+    io("fence_lifetime", self.settings.fence_lifetime, Settings::kAppended);
   }
   bool operator==(const QueueRecord&) const = default;
 };

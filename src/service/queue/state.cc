@@ -11,6 +11,7 @@
 #include "base/crc.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "verb/merge.h"
 
 namespace quorate::service::queue {
 namespace {
@@ -66,7 +67,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
         return run(fields, context);
       },
       command);
-  save_dirty();
+  save_dirty(context);
   if (spill_.is_damaged()) {  // this node is about to exit; the other replicas continue
     return Status(Code::kUnknownOutcome,
                   "a message cannot be read because it is corrupted on disk");
@@ -85,12 +86,20 @@ Queue* State::find(std::string_view name) {
   return const_cast<Queue*>(std::as_const(*this).find(name));
 }
 
-Queue* State::find_or_create(std::string_view name) {
+Queue* State::find(QueueIncarnation number) {
+  const auto found = queues_by_incarnation_.find(number);
+  return found == queues_by_incarnation_.end() ? nullptr : found->second;
+}
+
+Queue* State::find_or_create(std::string_view name, const ApplyContext& context) {
   if (Queue* const found = find(name)) {
     return found;
   }
   if (queues_.size() >= limits::kQueuesMax) {
-    return nullptr;
+    if (context.level < kQueueRemovalLevel || summary_.next_removal() == Stamp::never()) {
+      return nullptr;
+    }
+    remove_first_unused();
   }
   const auto position = queues_.emplace(std::string(name), Queue()).first;
   Queue& queue = position->second;
@@ -102,13 +111,45 @@ Queue* State::find_or_create(std::string_view name) {
   return &queue;
 }
 
-void State::mark_dirty(Queue& queue) {
-  if (!std::exchange(queue.is_dirty, true)) {
-    dirty_queues_.push_back(&queue);
+void State::erase_queue(Queue& queue) {
+  ASSERT(!queue.is_changed);
+  summary_.remove(queue);
+  table_.erase(queue_key(queue.name));
+  queues_by_incarnation_.erase(queue.record.number);
+  queues_.erase(queues_.find(queue.name));
+}
+
+// A blocked consumer need not be woken. It waits for a name, and the next message creates the queue
+// again.
+void State::remove_first_unused() {
+  Queue& queue = *find(summary_.first_unused());
+  add_up(queue.counts(), removed_counts_);
+  table_.put(removed_counts_key(), encode_record(removed_counts_));
+  erase_queue(queue);
+}
+
+void State::count_dedup_or_fence(Queue* queue, std::string_view key, int64_t sign) {
+  if (key.front() == static_cast<char>(RecordKind::kMark)) {
+    fences_.count_record(key, sign);
+  }
+  if (queue != nullptr) {
+    queue->dedup_and_fence_count += static_cast<uint64_t>(sign);
+    mark_changed(*queue);
   }
 }
 
-void State::save_dirty() {
+void State::mark_changed(Queue& queue) {
+  if (!std::exchange(queue.is_changed, true)) {
+    changed_queues_.push_back(&queue);
+  }
+}
+
+void State::mark_dirty(Queue& queue) {
+  queue.is_dirty = true;
+  mark_changed(queue);
+}
+
+void State::save_dirty(const ApplyContext& context) {
   if (std::exchange(are_counters_dirty_, false)) {
     std::string counters;
     Writer writer(counters);
@@ -116,16 +157,24 @@ void State::save_dirty() {
     writer.varint(spill_end_);
     table_.put(counters_key(), counters);
   }
-  for (Queue* const queue : dirty_queues_) {
-    queue->is_dirty = false;
-    table_.put(queue_key(queue->name), encode_record(queue->record));
+  for (Queue* const queue : changed_queues_) {
+    const bool is_unused = context.level >= kQueueRemovalLevel && queue->is_unused();
+    if (const bool is_scheduled = queue->record.remove_at != Stamp(); is_unused != is_scheduled) {
+      queue->record.remove_at = is_unused ? context.at + kUnusedQueueKept : Stamp();
+      queue->is_dirty = true;
+    }
+    if (std::exchange(queue->is_dirty, false)) {
+      table_.put(queue_key(queue->name), encode_record(queue->record));
+    }
+    queue->is_changed = false;
+    summary_.update(*queue);
   }
-  dirty_queues_.clear();
+  changed_queues_.clear();
 }
 
-Answer State::run(const Configure& command, const ApplyContext&) {
+Answer State::run(const Configure& command, const ApplyContext& context) {
   const bool is_new = find(command.queue) == nullptr;
-  Queue* const queue = find_or_create(command.queue);
+  Queue* const queue = find_or_create(command.queue, context);
   if (queue == nullptr) {
     return too_many_queues();
   }
@@ -138,6 +187,8 @@ Answer State::run(const Configure& command, const ApplyContext&) {
   assign_if_set(command.bytes_max, settings.bytes_max);
   assign_if_set(command.drops_oldest, settings.drops_oldest);
   assign_if_set(command.paused, settings.is_paused);
+  assign_if_set(command.fence_lifetime, settings.fence_lifetime);
+  queue->record.is_configured = context.level >= kQueueRemovalLevel;
   mark_dirty(*queue);
   return ConfigureResult{is_new};
 }
@@ -156,7 +207,7 @@ Answer State::run(const Partitioned& command, const ApplyContext& context) {
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
   const bool is_configure = std::holds_alternative<Configure>(command.op);
   const bool is_new = find(name) == nullptr;
-  Queue* const queue = is_configure ? find_or_create(name) : find(name);
+  Queue* const queue = is_configure ? find_or_create(name, context) : find(name);
   if (queue == nullptr && is_configure) {
     return too_many_queues();
   }
@@ -232,9 +283,7 @@ Answer State::run(const Drop& command, const ApplyContext&) {
     --partitioned_count_;
   }
   ++wake_count_;
-  table_.erase(queue_key(queue->name));
-  queues_by_incarnation_.erase(queue->record.number);
-  queues_.erase(queues_.find(command.queue));
+  erase_queue(*queue);
   return DropResult{};  // the queue's deduplication ids and fencing tokens expire on their own
 }
 
@@ -243,7 +292,7 @@ Answer State::run(const Drop& command, const ApplyContext&) {
 Answer State::run(const Produce& command, const ApplyContext& context) {
   const MessageTotals incoming = count_new_messages(find(command.queue), command, context);
   RETURN_IF_ERROR(check_capacity(incoming.bytes));
-  Queue* const queue = find_or_create(command.queue);
+  Queue* const queue = find_or_create(command.queue, context);
   if (queue == nullptr) {
     return too_many_queues();
   }
@@ -365,10 +414,12 @@ MessageId State::find_duplicate(const Queue& queue, std::string_view id,
                                                                         : MessageId();
 }
 
-void State::store_dedup_id(const Queue& queue, std::string_view id, const DedupRecord& dedup) {
+void State::store_dedup_id(Queue& queue, std::string_view id, const DedupRecord& dedup) {
   const std::string key = key_of(RecordKind::kDedup, queue.record.number, id);
   if (const auto before = table_.find(key)) {
     timers_.remove(parse_trusted<DedupRecord>(*before).end, key);
+  } else {
+    count_dedup_or_fence(&queue, key, 1);
   }
   timers_.add(dedup.end, key);
   table_.put(key, encode_record(dedup));
@@ -448,7 +499,7 @@ ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyCo
   queue->counts().expired += expired;
   if (!leased.empty() || expired != 0) {
     mark_dirty(*queue);
-    save_dirty();  // write now: a later write would invalidate the views built below
+    save_dirty(context);  // write now: a later write would invalidate the views built below
   }
   const QueueReader reader = reader_of(*queue);
   delivered.messages.reserve(leased.size());
@@ -532,11 +583,11 @@ Answer State::run(const Fenced& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
   RETURN_IF_ERROR(check_fence_capacity(find(name), command));
-  Queue* const queue = find_or_create(name);
+  Queue* const queue = find_or_create(name, context);
   if (queue == nullptr) {
     return too_many_queues();
   }
-  RETURN_IF_ERROR(check_and_advance_fence(*queue, command.fence, context.at));
+  RETURN_IF_ERROR(check_and_advance_fence(*queue, command.fence, context));
   return std::visit([&](const auto& fields) { return run(fields, context); }, command.op);
 }
 
@@ -625,7 +676,23 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
   for (; result.count < max && timers_.next() <= through; ++result.count) {
     fire_earliest_timer(context);
   }
+  // Removals have a limit of their own, so that a steady stream of timers cannot starve them.
+  const uint64_t count_max = result.count + (context.level >= kQueueRemovalLevel ? max : 0);
+  for (; result.count < count_max && summary_.next_removal() <= through; ++result.count) {
+    remove_first_unused();
+  }
   return result;
+}
+
+// If only unused queues are due, the command must wait for their format level. It then also raises
+// the level of a group that has had no command since the upgrade.
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView&) const {
+  if (timers_.next() <= now) {
+    return {.command = due_command(now)};
+  }
+  return {.command = due_command(now),
+          .pause = std::min(timers_.next(), now + kUnusedQueueKept) - now,
+          .level = kQueueRemovalLevel};
 }
 
 std::string State::due_command(Stamp now) const {
@@ -839,6 +906,7 @@ void State::fire_earliest_timer(const ApplyContext& context) {
   if (is_dedup_or_fence(parsed_key.kind)) {
     timers_.remove_first();
     table_.erase(key);
+    count_dedup_or_fence(find(parsed_key.queue), key, -1);
     return;
   }
   Queue& queue = *queues_by_incarnation_.at(parsed_key.queue);
@@ -896,15 +964,20 @@ Status State::check_fence_capacity(const Queue* queue, const Fenced& command) co
   return frees_space || has_watermark ? Status::success() : check_capacity(0);
 }
 
-Status State::check_and_advance_fence(const Queue& queue, const Fence& fence, Stamp now) {
+Status State::check_and_advance_fence(Queue& queue, const Fence& fence,
+                                      const ApplyContext& context) {
   const std::string key = key_of(RecordKind::kMark, queue.record.number, watermark_name(fence));
   const auto record = table_.find(key);
   const FenceWatermark before = record.has_value() ? watermark_of(*record) : FenceWatermark{};
-  const Result<FenceWatermark> after = check_fence(fence, before, {now, {}}, kFenceKept);
+  const Duration lifetime = queue.record.settings.fence_lifetime;
+  const Result<FenceWatermark> after =
+      check_fence(fence, before, context, lifetime == Duration() ? kFenceKept : lifetime);
   RETURN_IF_ERROR(after);
   if (*after != before) {
     if (record.has_value()) {
       timers_.remove(before.end, key);
+    } else {
+      count_dedup_or_fence(&queue, key, 1);
     }
     timers_.add(after->end, key);
     table_.put(key, encode_watermark(*after));
@@ -913,7 +986,7 @@ Status State::check_and_advance_fence(const Queue& queue, const Fence& fence, St
 }
 
 Answer State::run(const ResetFence& command, const ApplyContext&) {
-  const Queue* const queue = find(command.queue);
+  Queue* const queue = find(command.queue);
   if (queue == nullptr) {
     return no_such_queue();
   }
@@ -925,6 +998,7 @@ Answer State::run(const ResetFence& command, const ApplyContext&) {
   }
   timers_.remove(watermark_of(*record).end, key);
   table_.erase(key);
+  count_dedup_or_fence(queue, key, -1);
   return BulkOperationResult{.count = 1};
 }
 
@@ -957,10 +1031,12 @@ Answer State::run(const Append& command, const ApplyContext& context) {
   }
   Answer answer = run(rest, context);
   if (const auto* const produced = std::get_if<ProduceResult>(&answer)) {
-    const Queue& queue = *find(command.queue);
+    Queue& queue = *find(command.queue);
     const std::string key = key_of(RecordKind::kWriter, queue.record.number, command.writer);
     if (const Stamp end = writer_watermark(queue, command.writer, context.at).end; end != Stamp()) {
       timers_.remove(end, key);
+    } else {
+      count_dedup_or_fence(&queue, key, 1);
     }
     const FenceWatermark after{Token(command.first + count - 1), context.at + kFenceKept};
     timers_.add(after.end, key);
@@ -1045,13 +1121,8 @@ Answer State::answer(const Partitions& query) const {
 }
 
 Answer State::answer(const Stats&) const {
-  QueueStats stats;
-  for (const auto& [name, queue] : queues_) {
-    if (queue.record.partition == 0) {
-      ++stats.queues;
-    }
-    add_up(queue.counts(), stats.counts);
-  }
+  QueueStats stats = summary_.stats();
+  add_up(removed_counts_, stats.counts);
   return stats;
 }
 
@@ -1071,7 +1142,7 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
     bytes += message.body.size();
   }
   RETURN_IF_ERROR(check_capacity(bytes));
-  Queue* const queue = find_or_create(command.queue);
+  Queue* const queue = find_or_create(command.queue, context);
   if (queue == nullptr) {
     return too_many_queues();
   }
@@ -1137,6 +1208,10 @@ void State::restore_begin() {
   queues_by_incarnation_.clear();
   last_incarnation_ = {};
   partitioned_count_ = 0;
+  removed_counts_ = {};
+  summary_ = {};
+  fences_ = {};
+  changed_queues_.clear();
 }
 
 Status State::restore_piece(std::string_view piece) {
@@ -1166,10 +1241,15 @@ Status State::restore_end() {
   Status status = snapshot_parser_.is_between_entries()
                       ? table_.restore_end()
                       : Status(Code::kCorrupted, "the snapshot of the queues is truncated");
-  if (status.ok()) {
-    spill_.end_restore(spill_end_);
-  } else {
+  if (!status.ok()) {
     restore_begin();
+    return status;
+  }
+  spill_.end_restore(spill_end_);
+  changed_queues_.clear();
+  for (auto& [name, queue] : queues_) {
+    queue.is_changed = false;
+    summary_.update(queue);
   }
   return status;
 }
@@ -1179,6 +1259,9 @@ bool State::on_restored(std::string_view key, std::string_view record) {
   if (!parse_key(key, parsed_key)) {
     return false;
   }
+  if (is_dedup_or_fence(parsed_key.kind)) {
+    count_dedup_or_fence(find(parsed_key.queue), key, 1);
+  }
   switch (parsed_key.kind) {
     case RecordKind::kNumbers: {
       Reader reader(record);
@@ -1186,6 +1269,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       spill_end_ = reader.varint();
       return reader.done();
     }
+    case RecordKind::kRemovedCounts: return read_value(record, removed_counts_);
     case RecordKind::kQueue: return restore_queue(parsed_key.name, record);
     case RecordKind::kMessage:
     case RecordKind::kDeliveryState:
@@ -1227,11 +1311,11 @@ bool State::restore_queue(std::string_view name, std::string_view record) {
 }
 
 bool State::restore_message(const ParsedTableKey& parsed_key, std::string_view record) {
-  const auto found = queues_by_incarnation_.find(parsed_key.queue);
-  if (found == queues_by_incarnation_.end()) {
+  Queue* const found = find(parsed_key.queue);
+  if (found == nullptr) {
     return false;
   }
-  Queue& queue = *found->second;
+  Queue& queue = *found;
   MessageRecord message;
   DeliveryState delivery_state;
   if (parsed_key.kind == RecordKind::kDeliveryState) {
@@ -1268,7 +1352,9 @@ void State::check_invariants() const {
   table_.check_invariants();
   timers_.check_invariants();
   spill_.check_invariants();
-  ASSERT(dirty_queues_.empty() && queues_by_incarnation_.size() == queues_.size());
+  summary_.check_invariants(queues_);
+  check_dedup_and_fence_counts();
+  ASSERT(changed_queues_.empty() && queues_by_incarnation_.size() == queues_.size());
   size_t timer_count = 0;
   size_t entries = last_incarnation_.none() ? 0 : 1;
   for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
@@ -1277,6 +1363,8 @@ void State::check_invariants() const {
     ASSERT(is_valid_key);
     if (is_dedup_or_fence(parsed_key.kind)) {
       ++timer_count;
+      ++entries;
+    } else if (parsed_key.kind == RecordKind::kRemovedCounts) {
       ++entries;
     }
   }
@@ -1310,6 +1398,24 @@ void State::check_invariants() const {
   ASSERT(table_.size() == entries + delivery_states);
   ASSERT(timers_.size() == timer_count && partitioned_count_ == partitioned &&
          spilled_bytes_ == spilled);
+}
+
+void State::check_dedup_and_fence_counts() const {
+  std::map<QueueIncarnation, uint64_t> counts;
+  FenceTotals fences;
+  for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
+    ParsedTableKey parsed_key;
+    if (parse_key(cursor.key(), parsed_key) && is_dedup_or_fence(parsed_key.kind)) {
+      ++counts[parsed_key.queue];
+    }
+    if (parsed_key.kind == RecordKind::kMark) {
+      fences.count_record(cursor.key(), 1);
+    }
+  }
+  ASSERT(fences == fences_);
+  for (const auto& [name, queue] : queues_) {
+    ASSERT(queue.dedup_and_fence_count == counts[queue.record.number]);
+  }
 }
 
 void State::check_queue(const Queue& queue) const {
@@ -1349,15 +1455,9 @@ void State::check_queue(const Queue& queue) const {
   ASSERT(keyed_count == 0);
 }
 
-// Returns an estimate; kNodeBytes is the assumed overhead of one map or set node.
 size_t State::memory_bytes() const {
-  constexpr size_t kNodeBytes = 48;
-  size_t bytes = table_.memory_bytes() + timers_.memory_bytes() + spill_.memory_bytes();
-  for (const auto& [name, queue] : queues_) {
-    bytes += sizeof(Queue) + name.size() + 2 * kNodeBytes + queue.ready.memory_bytes() +
-             queue.ids_by_key.size() * (sizeof(std::set<MessageId>) + 2 * kNodeBytes);
-  }
-  return bytes;
+  return table_.memory_bytes() + timers_.memory_bytes() + spill_.memory_bytes() +
+         summary_.memory_bytes();
 }
 
 }  // namespace quorate::service::queue

@@ -16,8 +16,12 @@
 //   5. A rejected command changes nothing, except that it may raise a fence mark.
 //   6. A body of more than kInlineBytesMax is stored outside the table, in spill_. Its message
 //      record has the address. No two messages share an address.
+//   7. A queue that stays unused (Queue::is_unused()) for kUnusedQueueKept is removed. Its number
+//   is
+//      never used again, so its receipts stay stale.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -31,6 +35,7 @@
 #include "service/queue/partition_router.h"
 #include "service/queue/queue_index.h"
 #include "service/queue/queue_reader.h"
+#include "service/queue/queue_summary.h"
 #include "service/queue/record.h"
 #include "service/queue/snapshot.h"
 #include "service/queue/verbs.h"
@@ -42,6 +47,11 @@
 #include "verb/verb_machine_base.h"
 
 namespace quorate::service::queue {
+
+// How long an unused queue stays. A queue that is used every few minutes keeps its counts.
+inline constexpr Duration kUnusedQueueKept = Duration::seconds(30 * 60);
+// The format level from which unused queues are removed.
+inline constexpr uint8_t kQueueRemovalLevel = 3;
 
 class State : public VerbMachineBase<Command, Query, Answer>, private Table::RestoreObserver {
  public:
@@ -87,7 +97,11 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
-  [[nodiscard]] Stamp next_due() const { return timers_.next(); }
+  [[nodiscard]] const FenceTotals& fences() const { return fences_; }
+  [[nodiscard]] const QueueSummary& summary() const { return summary_; }
+
+  [[nodiscard]] Stamp next_due() const { return std::min(timers_.next(), summary_.next_removal()); }
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView&) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
@@ -139,10 +153,19 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Like find(), but also returns null if the queue is being dropped.
   [[nodiscard]] const Queue* find_active(std::string_view name) const;
   // Creates the queue if necessary. Returns null if the group has reached its limit of queues.
-  [[nodiscard]] Queue* find_or_create(std::string_view name);
+  [[nodiscard]] Queue* find_or_create(std::string_view name, const ApplyContext& context);
+  void erase_queue(Queue& queue);
+  void remove_first_unused();
   [[nodiscard]] Status become_partition(Queue& queue, const Partitioned& command);
+  // Each change of a queue must be followed by one of these calls: mark_dirty() if it has changed
+  // the queue's record, and otherwise mark_changed().
+  void mark_changed(Queue& queue);
   void mark_dirty(Queue& queue);
-  void save_dirty();
+  void save_dirty(const ApplyContext& context);
+  // Counts a deduplication id, fence or writer that is added (`sign` is 1) or removed (-1). `queue`
+  // is null if the record's queue has been dropped.
+  void count_dedup_or_fence(Queue* queue, std::string_view key, int64_t sign);
+  [[nodiscard]] Queue* find(QueueIncarnation number);
   [[nodiscard]] QueueReader reader_of(const Queue& queue) const { return {table_, spill_, queue}; }
 
   // The life cycle of a single message.
@@ -192,13 +215,14 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
                                                       const ApplyContext& context);
   [[nodiscard]] MessageId find_duplicate(const Queue& queue, std::string_view id,
                                          const ApplyContext& context) const;
-  void store_dedup_id(const Queue& queue, std::string_view id, const DedupRecord& dedup);
+  void store_dedup_id(Queue& queue, std::string_view id, const DedupRecord& dedup);
   [[nodiscard]] FenceWatermark writer_watermark(const Queue& queue, std::string_view writer,
                                                 Stamp now) const;
   [[nodiscard]] std::optional<DeliveryState> resolve_receipt(const Queue* queue,
                                                              const Receipt& receipt) const;
   [[nodiscard]] Status check_fence_capacity(const Queue* queue, const Fenced& command) const;
-  [[nodiscard]] Status check_and_advance_fence(const Queue& queue, const Fence& fence, Stamp now);
+  [[nodiscard]] Status check_and_advance_fence(Queue& queue, const Fence& fence,
+                                               const ApplyContext& context);
   // Adds a message from a backup.
   void add_from_backup(Queue& queue, const Restore::Message& message, Stamp now);
   // Returns the ids of the next batch of messages for Purge or Redrive. `kind` selects live or dead
@@ -212,6 +236,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] bool restore_queue(std::string_view name, std::string_view record);
   [[nodiscard]] bool restore_message(const ParsedTableKey& parsed_key, std::string_view record);
   void check_queue(const Queue& queue) const;
+  void check_dedup_and_fence_counts() const;
 
   // Owns the strings of the last answer, if its messages are no longer in the table.
   std::optional<OwnedVerb<ConsumeResult>> owned_result_;
@@ -229,8 +254,11 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   std::map<QueueIncarnation, Queue*> queues_by_incarnation_;
   QueueIncarnation last_incarnation_ = {};  // stored in the table
   size_t partitioned_count_ = 0;            // number of partitioned queues
+  MessageCounts removed_counts_;  // stored in the table, so that the counters of Stats never fall
+  QueueSummary summary_;
+  FenceTotals fences_;
   uint64_t wake_count_ = 0;
-  std::vector<Queue*> dirty_queues_;  // queues changed by the current command
+  std::vector<Queue*> changed_queues_;  // by the current command
 };
 
 static_assert(Machine<State>);

@@ -259,10 +259,17 @@ class QueueScript final : public MachineScript<State> {
   }
 };
 
-TEST(queue_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(5'130, [] {
-    testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<QueueScript>(); });
+void check_transcripts_at(uint8_t level) {
+  testing::check_transcripts(QUORATE_TESTDATA, [level] {
+    auto script = std::make_unique<QueueScript>();
+    script->set_level(level);
+    return script;
   });
+}
+
+TEST(queue_state, behaviour_matches_the_transcripts) {
+  state::expect_steps(5'130, [] { check_transcripts_at(2); });
+  state::expect_steps(5'130, [] { check_transcripts_at(3); });
 }
 
 TEST(queue_state, an_empty_state_machine_has_a_zero_digest) { EXPECT_EQ(State().digest(), 0u); }

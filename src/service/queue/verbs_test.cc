@@ -29,6 +29,7 @@ std::vector<GoldenEncoding<Command>> commands() {
       {Configure{"q", kSecond, 3, kSecond, kSecond, 5, 6, true, false, 4},
        "00017101c0843d010301c0843d01c0843d01050106"
        "010101000104"},
+      {Configure{.queue = "q", .fence_lifetime = kSecond}, "40017100000000000000000001c0843d"},
       {Produce{"q", {{.body = "b"}}},
        "0101710101620000000000"
        "00"},
@@ -114,7 +115,9 @@ TEST(queue_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries());
 
 TEST(queue_verbs, records_of_all_releases_are_read) {
   expect_record<DeliveryState>({"0302030400000000000000"});
-  expect_record<QueueRecord>({"01020304050607080901010c0d0e0f1011121314151617181901"});
+  expect_record<QueueRecord>(
+      {"01020304050607080901010c0d0e0f1011121314151617181901",
+       "01020304050607080901010c0e0f101112131415161718191a01011d000000000000001e"});
   expect_record<DedupRecord>({"01020000000000000003"});
 }
 

@@ -7,21 +7,10 @@
 namespace quorate::service {
 namespace {
 
-std::vector<IncidentCount> dead_letter_incidents(const AnyMachine& machine, Stamp now) {
+std::vector<IncidentCount> dead_letter_incidents(const AnyMachine& machine, Stamp) {
   std::vector<IncidentCount> incidents;
-  std::string after;
-  for (bool more = true; more;) {
-    const queue::Answer answer =
-        machine_cast<queue::State>(&machine)->query(queue::List{.after = after}, now);
-    const auto& page = std::get<queue::QueuePage>(answer);
-    for (const queue::QueuePage::Summary& summary : page.queues) {
-      if (summary.counts.died != 0) {
-        incidents.push_back(
-            {std::string(summary.name), summary.counts.died, "Delivered too often"});
-      }
-    }
-    more = page.more && !page.queues.empty();
-    after = more ? std::string(page.queues.back().name) : "";
+  for (const auto& [name, died] : machine_cast<queue::State>(&machine)->summary().died()) {
+    incidents.push_back({std::string(name), died, "Delivered too often"});
   }
   return incidents;
 }
@@ -45,6 +34,10 @@ ServiceInfo describe_queue() {
                         .singular = "1 dead message in {name}",
                         .plural = "{count} dead messages in {name}",
                         .report_interval = Duration::seconds(60)};
+  info.fences = [](const AnyMachine& machine) {
+    return machine_cast<queue::State>(&machine)->fences();
+  };
+  info.fence_setting = "the queue's setting fence_lifetime";
   return info;
 }
 

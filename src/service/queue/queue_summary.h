@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+// QueueSummary: the facts about all queues of a group that a node asks for regularly: their counts,
+// their memory, the queues that had dead letters, and the next unused queue to remove. It is
+// updated with each change of a queue, so that an idle queue costs no processor time.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <set>
+#include <string_view>
+#include <utility>
+
+#include "service/queue/queue_index.h"
+
+namespace quorate::service::queue {
+
+class QueueSummary {
+ public:
+  // Adds a queue, or replaces its share after a change.
+  void update(Queue& queue);
+  // Must be called before the queue is destroyed.
+  void remove(Queue& queue);
+
+  [[nodiscard]] const QueueStats& stats() const { return stats_; }
+  // An estimate of the memory of all Queue objects and their indexes.
+  [[nodiscard]] size_t memory_bytes() const { return memory_bytes_; }
+  // MessageCounts::died of each queue for which it is not zero, by name.
+  [[nodiscard]] const std::map<std::string_view, uint64_t>& died() const { return died_; }
+  // The earliest QueueRecord::remove_at of an unused queue, or Stamp::never() if there is none.
+  [[nodiscard]] Stamp next_removal() const {
+    return unused_.empty() ? Stamp::never() : unused_.begin()->first;
+  }
+  // The queue with that time. REQUIRES: there is one.
+  [[nodiscard]] QueueIncarnation first_unused() const { return unused_.begin()->second; }
+  void check_invariants(const Queues& queues) const;
+
+ private:
+  void set_share(Queue& queue, const SummaryShare& share);
+
+  QueueStats stats_;
+  size_t memory_bytes_ = 0;
+  std::map<std::string_view, uint64_t> died_;  // the keys are Queue::name
+  std::set<std::pair<Stamp, QueueIncarnation>> unused_;
+};
+
+}  // namespace quorate::service::queue
