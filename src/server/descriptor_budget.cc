@@ -20,7 +20,8 @@ constexpr uint64_t kFixedDescriptors = 48;
 // Estimates how many descriptors the data files of a large node need. A file that is written with
 // direct I/O has two.
 uint64_t descriptors_for_files(const Config& config) {
-  // Every log segment and every file of message bodies stays open. This much of each is covered.
+  // Every log segment stays open. So does a file of message bodies, while its space is being freed
+  // in the background. This much of each is covered.
   constexpr uint64_t kCoveredBytes = uint64_t{128} << 30;
   // A group has a partly filled file of message bodies (2), receives a snapshot (2), and reads one
   // for each follower (4) and each backup (8).

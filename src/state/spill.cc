@@ -17,8 +17,8 @@ namespace {
 constexpr uint64_t kWritingBytesMax = 8 * 1024 * 1024;
 // After a failed file write, the next attempt waits until memory use has grown by this much.
 constexpr uint64_t kRetryBytes = 1024 * 1024;
-// A block on disk counts as sparse once at most 1/kSparse of its items remain. The unused pages of
-// a sparse block are freed individually. Otherwise a single long-lived message would keep a whole
+// A block counts as sparse once at most 1/kSparse of its bytes remain. The unused pages of a sparse
+// block in a file are freed individually. Otherwise a single long-lived message would keep a whole
 // block allocated.
 constexpr uint32_t kSparse = 8;
 
@@ -100,7 +100,6 @@ void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTimin
     in_memory_.insert(number);
   }
   ++block.items;
-  ++block.items_max;
   block.live_bytes += item.bytes;
   block.end = std::max(block.end, offset_of(item) + item.bytes);
   (void)count_pages(block, item, 1);
@@ -132,6 +131,11 @@ void SpillStore::end_restore(uint64_t end) {
   const auto newest = blocks_.find(end / block_bytes_);
   if (newest != blocks_.end() && newest->second.location == BlockLocation::kFile) {
     load_into_memory(newest->first, newest->second);
+  }
+  for (const auto& [number, block] : blocks_) {
+    if (block.location == BlockLocation::kFile && is_sparse(block)) {
+      discard_unused(number, block);
+    }
   }
 }
 
@@ -169,19 +173,21 @@ bool SpillStore::count_pages(Block& block, const SpillHandle& item, int change) 
   return is_unused;
 }
 
+bool SpillStore::is_sparse(const Block& block) { return block.live_bytes <= block.end / kSparse; }
+
 void SpillStore::remove(const SpillHandle& item) {
   const auto found = blocks_.find(number_of(item));
   ASSERT(found != blocks_.end());
   Block& block = found->second;
+  const bool was_sparse = is_sparse(block);
   --block.items;
   block.live_bytes -= item.bytes;
   const bool has_unused_page = count_pages(block, item, -1);
   if (block.location == BlockLocation::kFile) {
     charge_file(item.bytes, 0);
   }
-  const uint32_t sparse_threshold = block.items_max / kSparse;
-  const bool is_emptier = block.items == 0 || block.items == sparse_threshold ||
-                          (block.items < sparse_threshold && has_unused_page);
+  const bool is_emptier =
+      block.items == 0 || (is_sparse(block) && (!was_sparse || has_unused_page));
   if (is_emptier && is_pinned_) {
     removed_.push_back(item);
   } else if (is_emptier) {
@@ -297,13 +303,13 @@ void SpillStore::write(uint64_t number, Block& block, SpillTiming timing) {
   ++files_[file_of(number)];  // keeps the file alive during the write
   budget_->writing_bytes += block.bytes.size();
   if (timing == SpillTiming::kRestoring || budget_->writing_bytes > kWritingBytesMax) {
-    return on_written(number, area_->write_now(address_of(number), block.bytes));
+    return on_written(number, area_->write_now(address_of(number), block.bytes), timing);
   }
   area_->write(address_of(number), block.bytes,
-               [this, number](bool is_written) { on_written(number, is_written); });
+               [this, number, timing](bool is_written) { on_written(number, is_written, timing); });
 }
 
-void SpillStore::on_written(uint64_t number, bool is_written) {
+void SpillStore::on_written(uint64_t number, bool is_written, SpillTiming timing) {
   const auto found = blocks_.find(number);
   ASSERT(found != blocks_.end() && found->second.location == BlockLocation::kWriting);
   Block& block = found->second;
@@ -320,13 +326,17 @@ void SpillStore::on_written(uint64_t number, bool is_written) {
     block.location = BlockLocation::kFile;
     charge_file(0, block.live_bytes);
   }
-  if (block.items == 0 && !is_pinned_) {
-    drop(found);
-  } else if (block.items == 0) {
-    // An empty block cannot be dropped while a snapshot is in progress, so unpin() must drop it
-    // when the snapshot ends. unpin() visits only the blocks that have an item in removed_. A
-    // block that became empty before the snapshot began has no such item, so add a dummy item.
-    removed_.push_back({.address = address_of(number), .bytes = 1});
+  // The block may have become sparse or empty before it reached the file. A restore may still fill
+  // the unused pages, so end_restore() frees those.
+  if (!is_sparse(block) || timing == SpillTiming::kRestoring) {
+    return;
+  }
+  // unpin() visits only the blocks that have an item in removed_, so a dummy stands for this one.
+  const SpillHandle dummy = {.address = address_of(number), .bytes = 1};
+  if (is_pinned_) {
+    removed_.push_back(dummy);
+  } else {
+    remove_now(dummy);
   }
 }
 

@@ -108,7 +108,6 @@ class SpillStore {
     uint64_t begin = 0;      // offset in the block
     uint64_t end = 0;        // end of the last item, including removed ones
     uint32_t items = 0;
-    uint32_t items_max = 0;
     uint64_t live_bytes = 0;  // total size of the live items
     BlockLocation location = BlockLocation::kMemory;
     std::array<uint16_t, kPages> pages = {};  // live items per page; unused for a large item
@@ -123,7 +122,7 @@ class SpillStore {
   bool remove_from_file(uint64_t number);
   void make_room(uint64_t newest, SpillTiming timing);
   void write(uint64_t number, Block& block, SpillTiming timing);
-  void on_written(uint64_t number, bool is_written);
+  void on_written(uint64_t number, bool is_written, SpillTiming timing);
   void discard_unused(uint64_t number, const Block& block);
   [[nodiscard]] bool read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
                                     std::string& out) const;
@@ -141,6 +140,7 @@ class SpillStore {
   }
   // True if the block has a single, large item.
   [[nodiscard]] bool is_large(const Block& block) const { return block.end > block_bytes_; }
+  [[nodiscard]] static bool is_sparse(const Block& block);
   void charge_file(uint64_t before, uint64_t after);
 
   const uint64_t block_bytes_;

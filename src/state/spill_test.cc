@@ -105,6 +105,68 @@ TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_st
   EXPECT_LE(disk.bytes(), staying.size() * 2 * SpillArea::kPageBytes);
 }
 
+// Each block has one small item that stays, between two large ones. They are removed before the
+// block is written, during the write, or after it, and perhaps while a snapshot is in progress.
+TEST(spill, a_small_item_keeps_only_its_own_pages_whenever_its_neighbours_are_removed) {
+  enum class RemovalTime : uint8_t { kBeforeWrite, kDuringWrite, kAfterWrite };
+  constexpr size_t kBlocks = 10;
+  for (const RemovalTime time :
+       {RemovalTime::kBeforeWrite, RemovalTime::kDuringWrite, RemovalTime::kAfterWrite}) {
+    for (const bool is_pinned : {false, true}) {
+      StringDisk disk(0);
+      SpillStore spill;
+      spill.attach_disk(disk);
+      Filled filled(spill);
+      const auto remove_large_items_of = [&](size_t block) {
+        spill.remove(filled.items[3 * block].first);
+        spill.remove(filled.items[3 * block + 2].first);
+      };
+      if (is_pinned) {
+        spill.pin();
+      }
+      for (size_t block = 0; block < kBlocks; ++block) {
+        for (const size_t size : {62'000, 100, 62'000}) {
+          (void)filled.put(size);
+        }
+        if (time == RemovalTime::kAfterWrite) {
+          disk.work();
+        }
+        if (time == RemovalTime::kBeforeWrite) {
+          remove_large_items_of(block);
+        } else if (block > 0) {
+          remove_large_items_of(block - 1);
+        }
+        disk.work();
+      }
+      if (is_pinned) {
+        disk.work();
+        filled.check();
+        spill.unpin();
+      }
+      disk.work();
+      std::erase_if(filled.items, [](const auto& item) { return item.first.bytes > 100; });
+      filled.check();
+      EXPECT_EQ(disk.bytes(), (kBlocks - 1) * SpillArea::kPageBytes);
+    }
+  }
+}
+
+TEST(spill, a_restore_frees_the_pages_between_small_items) {
+  constexpr size_t kBlocks = 10;
+  StringDisk disk(0);
+  SpillStore spill;
+  spill.attach_disk(disk);
+  Filled filled(spill);
+  for (size_t block = 0; block < kBlocks; ++block) {
+    filled.end = block * SpillStore::kBlockBytes + 100'000;
+    (void)filled.put(100, SpillStore::SpillTiming::kRestoring);
+  }
+  spill.end_restore(filled.end);
+  disk.work();
+  filled.check();
+  EXPECT_EQ(disk.bytes(), (kBlocks - 1) * SpillArea::kPageBytes);
+}
+
 TEST(spill, a_snapshot_can_read_items_that_are_removed_meanwhile) {
   StringDisk disk(0);
   SpillStore spill;

@@ -2,12 +2,17 @@
 #include "node/storage/spill_files.h"
 
 #include <algorithm>
+#include <list>
+#include <set>
 #include <utility>
 
 namespace quorate::node {
 namespace {
 
 const std::string kDirectory = "spill";
+// An area keeps this many files open: enough for the head and the tail of a long queue. Opening a
+// file again costs much less than reading a block from it.
+constexpr size_t kOpenSpillFilesMax = 2;
 
 }  // namespace
 
@@ -17,77 +22,114 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
   ~FileSpillArea() override { clear(); }
 
   void write(uint64_t address, std::string pages, Done done) override {
-    env::File* const file = open(address);
-    if (file == nullptr) {
+    const Result<OpenFile*> opened = open(address);
+    if (!opened.ok()) {
       return done(false);
     }
-    file->write_background(
-        address % kFileBytes, std::move(pages), env::SyncMode::kNone,
-        [done = std::move(done)](const Status& status) mutable { done(status.ok()); });
+    OpenFile& target = **opened;
+    ++target.pending_writes;
+    target.file->write_background(address % kFileBytes, std::move(pages), env::SyncMode::kNone,
+                                  [&target, done = std::move(done)](const Status& status) mutable {
+                                    --target.pending_writes;
+                                    done(status.ok());
+                                  });
   }
 
   bool write_now(uint64_t address, std::string_view bytes) override {
-    env::File* const file = open(address);
-    return file != nullptr && file->write_blocking(address % kFileBytes, bytes).ok();
+    const Result<OpenFile*> opened = open(address);
+    return opened.ok() && (*opened)->file->write_blocking(address % kFileBytes, bytes).ok();
   }
 
   bool read(uint64_t address, std::span<char> out) override {
-    env::File* const file = open(address);
-    const Result<size_t> count =
-        file == nullptr ? Result<size_t>(0) : file->read(address % kFileBytes, out);
+    const Result<OpenFile*> opened = open(address);
+    if (!opened.ok()) {
+      files_.read_error_ = opened.status();
+      return false;
+    }
+    const Result<size_t> count = (*opened)->file->read(address % kFileBytes, out);
     return count.ok() && *count == out.size();
   }
 
   void discard(uint64_t address, uint64_t bytes) override {
-    if (env::File* const file = open(address)) {
-      file->discard(address % kFileBytes, bytes);
+    if (const Result<OpenFile*> opened = open(address); opened.ok()) {
+      (*opened)->file->discard(address % kFileBytes, bytes);
     }
   }
 
   void remove_file(uint64_t number) override {
-    if (open_files_.erase(number) != 0 && !files_.has_ended_) {
+    open_files_.remove_if([number](const OpenFile& file) { return file.number == number; });
+    if (created_.erase(number) != 0 && !files_.has_ended_) {
       (void)files_.disk_.remove(path_of(number));  // on failure, the next start removes it
     }
   }
 
   void clear() override {
-    while (!open_files_.empty()) {
-      remove_file(open_files_.begin()->first);
+    while (!created_.empty()) {
+      remove_file(*created_.begin());
     }
   }
 
   void on_damage(uint64_t address) override {
-    files_.read_error_ =
-        Status(Code::kCorrupted, path_of(address / kFileBytes) + " is corrupted at offset " +
-                                     std::to_string(address % kFileBytes));
+    if (files_.read_error_.ok()) {
+      files_.read_error_ =
+          Status(Code::kCorrupted, path_of(address / kFileBytes) + " is corrupted at offset " +
+                                       std::to_string(address % kFileBytes));
+    }
   }
 
  private:
+  struct OpenFile {
+    uint64_t number = 0;
+    std::unique_ptr<env::File> file;
+    size_t pending_writes = 0;  // closing the file would cancel their callbacks
+  };
+
   [[nodiscard]] std::string path_of(uint64_t number) const {
     return kDirectory + "/" + std::to_string(number_) + "-" + std::to_string(number);
   }
 
-  // Returns null on a disk error.
-  env::File* open(uint64_t address) {
+  Result<OpenFile*> open(uint64_t address) {
     const uint64_t number = address / kFileBytes;
-    const auto found = open_files_.find(number);
+    const auto found = std::ranges::find(open_files_, number, &OpenFile::number);
     if (found != open_files_.end()) {
-      return found->second.get();
+      open_files_.splice(open_files_.end(), open_files_, found);
+      return &*found;
     }
-    if (!files_.disk_.make_directory(kDirectory).ok()) {
-      return nullptr;
+    // Close first, so that a process without a free descriptor can still switch between files.
+    close_down_to(kOpenSpillFilesMax - 1);
+    Result<std::unique_ptr<env::File>> file = open_or_create(number);
+    if (file.status().reason() == Reason::kOutOfDescriptors && !open_files_.empty()) {
+      close_down_to(0);
+      file = open_or_create(number);
     }
-    Result<std::unique_ptr<env::File>> file =
-        files_.disk_.open(path_of(number), env::OpenMode::kCreate);
-    if (!file.ok()) {
-      return nullptr;
+    RETURN_IF_ERROR(file);
+    created_.insert(number);
+    return &open_files_.emplace_back(OpenFile{number, std::move(*file)});
+  }
+
+  Result<std::unique_ptr<env::File>> open_or_create(uint64_t number) {
+    if (created_.contains(number)) {
+      return files_.disk_.open(path_of(number), env::OpenMode::kWrite);
     }
-    return open_files_.emplace(number, std::move(*file)).first->second.get();
+    RETURN_IF_ERROR(files_.disk_.make_directory(kDirectory));
+    return files_.disk_.open(path_of(number), env::OpenMode::kCreate);
+  }
+
+  void close_down_to(size_t count) {
+    for (auto file = open_files_.begin();
+         file != open_files_.end() && open_files_.size() > count;) {
+      if (file->pending_writes == 0) {
+        file = open_files_.erase(file);
+      } else {
+        ++file;
+      }
+    }
   }
 
   SpillFiles& files_;
   const uint64_t number_;
-  std::map<uint64_t, std::unique_ptr<env::File>> open_files_;
+  std::set<uint64_t> created_;      // the numbers of all files
+  std::list<OpenFile> open_files_;  // the least recently used first
 };
 
 // Removes the files into which an earlier process has moved data from memory. Errors are ignored: a

@@ -71,6 +71,33 @@ TEST_F(SpillFilesTest, items_can_be_read_back_and_a_file_is_deleted_with_its_las
   EXPECT_EQ(files->budget().bytes + files->budget().file_bytes, 0u);
 }
 
+// All files have a write in flight at first, so none of them may be closed yet.
+TEST_F(SpillFilesTest, files_that_were_closed_can_be_read_and_removed) {
+  restart();
+  std::vector<std::pair<SpillHandle, std::string>> items;
+  for (char letter = 'a'; letter <= 'h'; ++letter) {
+    end = items.size() * state::SpillArea::kFileBytes;
+    items.push_back(put(letter));
+  }
+  run();
+  EXPECT_EQ(file_count(), items.size() - 1);
+  end = items.size() * state::SpillArea::kFileBytes;
+  items.push_back(put('i'));
+  run();
+  EXPECT_EQ(files->budget().writing_bytes, 0u);
+  for (const auto& [item, bytes] : items) {
+    EXPECT_EQ(spill->read(item), bytes);
+  }
+  image.set_parameters({.out_of_descriptors_ppm = 1'000'000});
+  EXPECT_TRUE(spill->read(items.front().first).empty()) << "the oldest file is not open";
+  EXPECT_EQ(files->read_error().reason(), Reason::kOutOfDescriptors);
+  image.set_parameters({});
+  for (const auto& [item, bytes] : items) {
+    spill->remove(item);
+  }
+  EXPECT_EQ(file_count(), 0u);
+}
+
 TEST_F(SpillFilesTest, startup_removes_the_files_of_the_previous_process) {
   restart();
   for (char letter = 'a'; letter <= 'z'; ++letter) {
