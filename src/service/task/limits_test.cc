@@ -80,6 +80,45 @@ class FullTaskMachineTest : public TaskLimitsTest {
   const std::string text = std::string(60'000, 'x');
 };
 
+// ---- runs ---------------------------------------------------------------------------------------
+
+TEST_F(TaskLimitsTest, at_the_limit_of_runs_the_one_that_ended_first_is_dropped) {
+  const auto exists = [this](std::string_view name) {
+    return !std::holds_alternative<Status>(state.query(Info{.run = name}, context.at));
+  };
+  ASSERT_TRUE(apply(Configure{.run = "small"}).ok());
+  for (int batch = 0; batch < 2; ++batch) {
+    ASSERT_TRUE(
+        apply(Submit{.run = "large", .tasks = std::vector<Submit::Task>(1'000, {.name = "t"})})
+            .ok());
+  }
+  for (size_t number = 2; number < limits::kTaskRunsMax; ++number) {
+    ASSERT_TRUE(apply(Configure{.run = std::to_string(number)}).ok());
+  }
+  EXPECT_EQ(apply(Configure{.run = "a"}).status().code(), Code::kQuotaExceeded);
+  for (const std::string_view name : {"large", "small"}) {
+    context.at = context.at + Duration::seconds(1);
+    ASSERT_TRUE(apply(Cancel{.run = name}).ok());
+    run_due({});
+  }
+  context.level = 2;
+  EXPECT_EQ(apply(Configure{.run = "a"}).status().code(), Code::kQuotaExceeded);
+  context.level = 3;
+  EXPECT_FALSE(apply(Configure{.run = "tasks-closed-1"}).ok());
+  EXPECT_TRUE(apply(Configure{.run = "2"}).ok());
+  EXPECT_TRUE(exists("large")) << "only a new run takes its place";
+
+  EXPECT_TRUE(apply(Submit{.run = "a", .tasks = {{.name = "t"}}}).ok());
+  EXPECT_TRUE(!exists("large") && exists("small"));
+  EXPECT_TRUE(apply(Configure{.run = "b"}).ok());
+  EXPECT_FALSE(exists("small"));
+  run_due({});
+  EXPECT_EQ(apply(Configure{.run = "c"}).status().code(), Code::kQuotaExceeded);
+  const TaskStats stats = ask(Stats{});
+  EXPECT_EQ(stats.runs, limits::kTaskRunsMax);
+  EXPECT_EQ(stats.counts, TaskCounts{.waiting = 1});
+}
+
 // ---- time ---------------------------------------------------------------------------------------
 
 TEST_F(TaskLimitsTest, the_mean_of_the_longest_durations_does_not_overflow) {

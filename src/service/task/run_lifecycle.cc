@@ -117,12 +117,21 @@ Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
     // A rejected command must change nothing, so check first that the new run will accept the task.
     RETURN_IF_ERROR(check_tasks(nullptr, command, 1, 0));
     RETURN_IF_ERROR(check_shared_data_fits(nullptr, command.settings));
-    if (scheduler_.runs().size() >= limits::kTaskRunsMax) {
-      return quota_error("runs");
-    }
+    RETURN_IF_ERROR(scheduler_.check_room_for_run(context));
     rotate_rolling_run(*current, context);
   }
   return add_tasks(command, context);
+}
+
+// A large run takes several commands to erase, so the group may exceed its limit by dropped runs.
+Result<Run*> RunLifecycle::find_or_create_run(std::string_view pool, std::string_view name,
+                                              const ApplyContext& context) {
+  const size_t count = scheduler_.runs().size();
+  Result<Run*> run = scheduler_.find_or_create_run(pool, name, context);
+  if (count >= limits::kTaskRunsMax && scheduler_.runs().size() > count) {
+    drop(scheduler_.oldest_ended_run(), context);
+  }
+  return run;
 }
 
 void RunLifecycle::rotate_rolling_run(Run& run, const ApplyContext& context) {
@@ -154,7 +163,7 @@ Answer RunLifecycle::add_tasks(const Submit& command, const ApplyContext& contex
       std::min<uint64_t>(command.tasks.size(), existing_count + 1 - first);
   RETURN_IF_ERROR(check_tasks(existing, command, first, duplicate_count));
   RETURN_IF_ERROR(check_shared_data_fits(existing, command.settings));
-  const Result<Run*> created = scheduler_.find_or_create_run(command.pool, command.run, context);
+  const Result<Run*> created = find_or_create_run(command.pool, command.run, context);
   RETURN_IF_ERROR(created);
   Run& run = **created;
   configure(run, command.settings);
@@ -282,7 +291,7 @@ Answer RunLifecycle::run(const Configure& command, const ApplyContext& context) 
   const Run* const existing = scheduler_.find_run(command.pool, command.run);
   const bool is_new = existing == nullptr;
   RETURN_IF_ERROR(check_shared_data_fits(existing, command.settings));
-  const Result<Run*> created = scheduler_.find_or_create_run(command.pool, command.run, context);
+  const Result<Run*> created = find_or_create_run(command.pool, command.run, context);
   RETURN_IF_ERROR(created);
   configure(**created, command.settings);
   scheduler_.bump_wake_count();
@@ -500,9 +509,11 @@ void RunLifecycle::update_timers(Run& run) {
   }
 }
 
-void RunLifecycle::update_all_timers() {
+void RunLifecycle::end_restore() {
   for (const auto& [number, run] : scheduler_.runs()) {
-    update_timers(*scheduler_.find_run(number));
+    Run& restored = *scheduler_.find_run(number);
+    update_timers(restored);
+    scheduler_.summarize(restored);
   }
 }
 

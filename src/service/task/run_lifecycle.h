@@ -39,12 +39,15 @@ class RunLifecycle {
   // Handles the expired timer of a run. An idle run is sealed (closed to new tasks), a run over its
   // time limit is stopped, and an ended run is dropped, which may delete the Run object.
   void on_deadline(Run& run, const ApplyContext& context);
-  // Schedules the timers of all runs after a snapshot has been restored.
-  void update_all_timers();
+  // Schedules the timers of all runs, and sums them up, after a snapshot has been restored.
+  void end_restore();
 
   [[nodiscard]] bool has_steps_left() const { return steps_left_ > 0; }
 
  private:
+  // At the limit of runs, this drops the run that ended first.
+  [[nodiscard]] Result<Run*> find_or_create_run(std::string_view pool, std::string_view name,
+                                                const ApplyContext& context);
   Answer add_tasks(const Submit& command, const ApplyContext& context);
   // Seals and renames the rolling run. Its unfinished tasks continue.
   void rotate_rolling_run(Run& run, const ApplyContext& context);

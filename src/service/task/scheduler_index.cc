@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
+#include "verb/merge.h"
 
 namespace quorate::service::task {
 namespace {
@@ -311,14 +312,32 @@ Result<Run*> SchedulerIndex::find_or_create_run(std::string_view pool, std::stri
   if (name.starts_with(kClosedRunPrefix)) {
     return Status(Code::kInvalidArgument, "names that begin with 'tasks-closed-' are reserved");
   }
-  if (runs_.size() >= limits::kTaskRunsMax) {
-    return quota_error("runs");
-  }
+  RETURN_IF_ERROR(check_room_for_run(context));
   Run& run =
       add_run(++mutable_totals().last_run,
               {.pool = pool, .name = name, .created_at = context.at, .changed_at = context.at});
   run.pool->runs_by_name.emplace(name, run.number);
   return &run;
+}
+
+Status SchedulerIndex::check_room_for_run(const ApplyContext& context) const {
+  constexpr uint8_t kRunEvictionLevel = 3;
+  const bool can_evict = context.level >= kRunEvictionLevel && !ended_runs_.empty();
+  if (runs_.size() >= limits::kTaskRunsMax && !can_evict) {
+    return quota_error("runs");
+  }
+  return Status::success();
+}
+
+void SchedulerIndex::summarize(Run& run) {
+  const RunRecord& record = *run.record;
+  subtract(std::exchange(run.summed_counts, record.counts), task_counts_);
+  add_up(record.counts, task_counts_);
+  if (record.dropped) {
+    ended_runs_.erase({record.ended_at, run.number});
+  } else if (record.state == RunState::kEnded) {
+    ended_runs_.emplace(record.ended_at, run.number);
+  }
 }
 
 Run& SchedulerIndex::add_run(RunNumber number, const RunRecord& record) {
@@ -344,6 +363,8 @@ Worker& SchedulerIndex::find_or_create_worker(std::string_view pool, std::string
 void SchedulerIndex::remove(Run& run) {
   table_.erase(run_key(RecordKind::kRun, run.number));
   std::erase(dirty_runs_, &run);
+  subtract(run.summed_counts, task_counts_);
+  ended_runs_.erase({run.record->ended_at, run.number});
   Pool& pool = *run.pool;
   --pool.run_count;
   runs_.erase(runs_.find(run.number));
@@ -377,6 +398,7 @@ void SchedulerIndex::mark_dirty(Worker& worker) {
 void SchedulerIndex::save_dirty(std::string_view eviction_cursor) {
   for (Run* const run : dirty_runs_) {
     run->is_dirty = false;
+    summarize(*run);
     table_.put(run_key(RecordKind::kRun, run->number), encode_record(*run->record));
   }
   for (Worker* const worker : dirty_workers_) {
@@ -397,6 +419,8 @@ void SchedulerIndex::save_dirty(std::string_view eviction_cursor) {
 void SchedulerIndex::clear() {
   pools_.clear();
   runs_.clear();
+  ended_runs_.clear();
+  task_counts_ = {};
   totals_ = {};
   worker_count_ = 0;
 }
@@ -504,8 +528,11 @@ std::string SchedulerIndex::debug_string() const {
       add(instance.value());
     }
   }
+  for (const auto& [ended_at, number] : ended_runs_) {
+    add(ended_at.micros(), number.value());
+  }
   add(worker_count_, totals_.attempts);
-  return text;
+  return text + encode_record(task_counts_);
 }
 
 void SchedulerIndex::check_invariants() const {
@@ -523,7 +550,7 @@ void SchedulerIndex::check_invariants() const {
 // and a task is in about as many sets as it has records.
 size_t SchedulerIndex::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
-  return worker_count_ * sizeof(Worker) + runs_.size() * (sizeof(Run) + 4 * kNodeBytes) +
+  return worker_count_ * sizeof(Worker) + runs_.size() * (sizeof(Run) + 5 * kNodeBytes) +
          table_.size() * kNodeBytes;
 }
 

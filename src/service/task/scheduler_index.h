@@ -134,6 +134,7 @@ struct Run {
   bool has_cleanup_timer = false;
   bool is_queued = false;  // true while the run is in the scheduling queue (Pool::run_queue)
   bool is_dirty = false;
+  TaskCounts summed_counts = {};  // this run's part of SchedulerIndex::task_counts()
 
   void index_name(const Task& task) {
     if (record->name == kRollingRun || record->name.starts_with(kClosedRunPrefix)) {
@@ -312,6 +313,8 @@ class SchedulerIndex {
   // Writes all dirty records to the table. `eviction_cursor` is the cursor for evicting old test
   // histories (SuiteHistory::hand()); it is saved in the GroupCounters record.
   void save_dirty(std::string_view eviction_cursor);
+  // Updates task_counts() and oldest_ended_run() after a change of the run. save_dirty() calls it.
+  void summarize(Run& run);
   void bump_wake_count() { ++wake_count_; }
 
   void clear();
@@ -346,6 +349,14 @@ class SchedulerIndex {
     return table_.bytes() + bytes <= bytes_max_;
   }
 
+  // Fails at the limit of runs. From format level 3 on, an ended run can make room instead: the
+  // caller of find_or_create_run() must then drop oldest_ended_run().
+  [[nodiscard]] Status check_room_for_run(const ApplyContext& context) const;
+  // Returns the run that ended first and is not dropped. REQUIRES: there is one.
+  [[nodiscard]] Run& oldest_ended_run() { return runs_.at(ended_runs_.begin()->second); }
+
+  // The sum of the counts of all runs.
+  [[nodiscard]] const TaskCounts& task_counts() const { return task_counts_; }
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const Pools& pools() const { return pools_; }
   [[nodiscard]] const std::map<RunNumber, Run>& runs() const { return runs_; }
@@ -369,6 +380,8 @@ class SchedulerIndex {
   mutable state::YieldCounter yields_;
   Pools pools_;
   std::map<RunNumber, Run> runs_;
+  std::set<std::pair<Stamp, RunNumber>> ended_runs_;  // by RunRecord::ended_at; none is dropped
+  TaskCounts task_counts_;
   GroupCounters totals_;  // GroupCounters::hand is left empty here; save_dirty() fills it in
   size_t worker_count_ = 0;
   uint64_t wake_count_ = 0;

@@ -127,7 +127,7 @@ void State::restore_begin() {
 
 Status State::restore_end() {
   RETURN_IF_ERROR(table_.restore_end());
-  runs_.update_all_timers();
+  runs_.end_restore();
   return Status::success();
 }
 
@@ -168,7 +168,7 @@ void State::check_invariants() const {
     const bool is_valid = rebuilt.on_restored(cursor.key(), cursor.record());
     ASSERT(is_valid);
   }
-  rebuilt.runs_.update_all_timers();
+  rebuilt.runs_.end_restore();
   ASSERT(rebuilt.scheduler_.debug_string() == scheduler_.debug_string(),
          "the in-memory task state differs from the state rebuilt from the table");
   ASSERT(rebuilt.timers_.size() == timers_.size() && rebuilt.timers_.next() == timers_.next());
@@ -605,10 +605,8 @@ Answer answer_query(const SchedulerIndex& scheduler, const FetchAssigned& query)
 Answer answer_query(const SchedulerIndex& scheduler, const Stats&) {
   TaskStats stats = {.runs = scheduler.runs().size(),
                      .workers = scheduler.worker_count(),
-                     .bytes = scheduler.table().bytes()};
-  for (const auto& [number, run] : scheduler.runs()) {
-    add_up(run.record->counts, stats.counts);
-  }
+                     .bytes = scheduler.table().bytes(),
+                     .counts = scheduler.task_counts()};
   stats.counts.attempts = scheduler.totals().attempts;
   stats.counts.attempts_lost = scheduler.totals().attempts_lost;
   stats.counts.superseded = scheduler.totals().superseded;
