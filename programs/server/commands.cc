@@ -43,6 +43,10 @@ value:
   quorate audit verify moved                      # prints CHAIN
   quorate audit verify data --after CHAIN
 
+The node removes the oldest files at access.audit_log_max, and records that in
+the log. Such a log needs no --after. Rejected requests have a chain of their
+own, DATA/audit_rejected*.log, which is checked too if you give one directory.
+
   --after CHAIN    the chain value of the line before the first one
   --with CHAIN     a chain value that the log had earlier (GET /access/audit
                    returns the newest). Without it, you cannot detect that the
@@ -59,6 +63,18 @@ bool is_chain_hash(const std::string& text) {
          text.find_first_not_of("0123456789abcdef") == std::string::npos;
 }
 
+Status add_audit_files(const std::vector<std::string>& files, AuditLogVerifier& verifier) {
+  for (const std::string& file : files) {
+    const Result<std::string> text = system::read_file(file);
+    RETURN_IF_ERROR(text);
+    const Status status = verifier.add(*text);
+    if (!status.ok()) {
+      return status.with_message(file + ": " + status.message());
+    }
+  }
+  return Status::success();
+}
+
 Status check_audit_file(const std::string& path, AuditLogVerifier& verifier) {
   std::error_code error;
   const bool is_directory = std::filesystem::is_directory(path, error);
@@ -67,13 +83,19 @@ Status check_audit_file(const std::string& path, AuditLogVerifier& verifier) {
   if (files.empty()) {
     return Status(Code::kNotFound, "no audit log found in " + path);
   }
-  for (const std::string& file : files) {
-    const Result<std::string> text = system::read_file(file);
-    RETURN_IF_ERROR(text);
-    const Status status = verifier.add(*text);
-    if (!status.ok()) {
-      return status.with_message(file + ": " + status.message());
-    }
+  return add_audit_files(files, verifier);
+}
+
+// A log may have no denials, so their chain may be empty or absent.
+Status check_audit_denials(const std::string& directory) {
+  AuditLogVerifier verifier({});
+  RETURN_IF_ERROR(add_audit_files(audit_files(directory, kAuditDenials), verifier));
+  if (verifier.last() == 0) {
+    return Status::success();
+  }
+  const Status status = verifier.finish();
+  if (!status.ok()) {
+    return status.with_message(std::string(kAuditDenials) + "*.log: " + status.message());
   }
   return Status::success();
 }
@@ -113,6 +135,11 @@ int audit_main(const Words& words) {
   }
   if (const Status status = verifier.finish(); !status.ok()) {
     return report_failure(status);
+  }
+  if (arguments->words.size() == 1) {
+    if (const Status status = check_audit_denials(arguments->words.front()); !status.ok()) {
+      return report_failure(status);
+    }
   }
   std::cout << "whole: lines " << verifier.first() << " to " << verifier.last() << ", chain "
             << verifier.chain_hash() << "\n";

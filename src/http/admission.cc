@@ -246,14 +246,18 @@ void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exch
   }
 }
 
-// A destructive request is written to the audit log before it runs, because it may take effect even
-// if this node never learns the outcome.
-void Connection::audit_if_destructive(listener::Authenticator* authenticator,
-                                      const SocketExchange& exchange) {
-  const Request& request = exchange.request();
-  if (request.caller != nullptr && exchange.route()->doc.is_destructive) {
-    authenticator->audit(request.caller->name(), request.peer, destructive_audit_action(request),
-                         "asked");
+// A destructive request is written to the audit log before it leaves this node, because it may take
+// effect even if this node never learns the outcome. A denial is logged with its response instead.
+void Connection::run_and_audit(Server::SharedState& shared,
+                               const std::shared_ptr<SocketExchange>& exchange) {
+  const Request& request = exchange->request();
+  if (request.caller == nullptr || !exchange->route()->doc.is_destructive) {
+    return shared.run_handler(exchange);
+  }
+  const std::string action = destructive_audit_action(request);
+  shared.run_handler(exchange);
+  if (!exchange->was_forbidden()) {
+    shared.options.authenticator->audit(request.caller->name(), request.peer, action, "asked");
   }
 }
 

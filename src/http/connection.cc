@@ -341,8 +341,7 @@ void Connection::handle(const std::weak_ptr<Server::SharedState>& server,
   } else if (const Status header_check = exchange->resolve_headers(); !header_check.ok()) {
     exchange->send(error_response(header_check));
   } else {
-    audit_if_destructive(shared->options.authenticator, *exchange);
-    shared->run_handler(exchange);
+    run_and_audit(*shared, exchange);
   }
 }
 

@@ -88,8 +88,8 @@ class Connection final : public listener::Connection {
   void recheck_rights(Instant now);
   void end_recheck(SocketExchange& exchange, const Result<CallerRef>& auth_result);
   void reject_unauthenticated(const Status& status);
-  static void audit_if_destructive(listener::Authenticator* authenticator,
-                                   const SocketExchange& exchange);
+  static void run_and_audit(Server::SharedState& shared,
+                            const std::shared_ptr<SocketExchange>& exchange);
   void audit_response(const SocketExchange& exchange, int status);
 
   void notify_disconnect();

@@ -155,6 +155,7 @@ void SocketExchange::send(Response response) {
     return;
   }
   has_responded_ = true;
+  was_forbidden_ = response.status == 403;
   if (const std::shared_ptr<Connection> connection = connection_.lock()) {
     connection->send_response(*this, std::move(response));
   }

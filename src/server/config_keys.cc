@@ -405,6 +405,10 @@ constexpr ConfigKeySpec kKeys[] = {
      "File with the root token, a secret of at least 32 characters that has all rights. You need "
      "it to create the first user, and this node uses it to join a cluster.",
      text<&Config::access_root_token_file>},
+    {"access.audit_log_max", "size", "1GiB",
+     "Maximum size of the audit log of each process. Above it, the oldest files are removed. "
+     "Rejected requests have a quarter of it, and cannot push out changes.",
+     size<&Config::audit_log_max, uint64_t{1} << 50>},
 
     {"consensus.preset", "word", "development",
      "Sets the election timeout and the leader's read lease. development and testing: timeout "

@@ -36,6 +36,7 @@
 #include "server/processes.h"
 #include "server/provisioning_spec.h"
 #include "server/resp_topology.h"
+#include "server/set_metric.h"
 #include "server/skip_voting.h"
 #include "server/version.h"
 #include "service/cache/kv_rule.h"
@@ -405,7 +406,8 @@ Status NodeRuntime::open_access() {
   if (config_.access_control) {
     const Result<std::string> token = read_root_token(config_.access_root_token_file);
     RETURN_IF_ERROR(token);
-    Result<std::unique_ptr<AuditLog>> audit = AuditLog::open(clock_, config_.data, config_.node);
+    Result<std::unique_ptr<AuditLog>> audit =
+        AuditLog::open(clock_, config_.data, config_.node, config_.audit_log_max);
     RETURN_IF_ERROR(audit);
     audit_ = std::move(*audit);
     authenticator_ = std::make_unique<NodeAuthenticator>(
@@ -428,6 +430,8 @@ Status NodeRuntime::open_access() {
 
 void NodeRuntime::sync_audit() {
   audit_->sync();
+  set_gauge(metrics_, "quorate_audit_log_bytes", "Size of the files of the audit log.",
+            audit_->bytes());
   if (audit_->failed()) {
     log_.error("audit", {{"problem", "the audit log cannot be written"}});
   }
@@ -561,7 +565,9 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
                               .evicted_keys = memory_->evicted_keys(),
                               .expired_keys = memory_->expired_keys(),
                               .state_bytes_peak = memory_->used_bytes_peak(),
-                              .system_bytes = system_bytes};
+                              .system_bytes = system_bytes,
+                              .fences = memory_->fences().count,
+                              .fence_bytes = memory_->fences().bytes};
   };
   options.authenticator = authenticator_.get();
   return options;

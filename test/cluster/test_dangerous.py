@@ -3,7 +3,6 @@
 they are sent."""
 import contextlib
 import json
-import pathlib
 import socket
 import subprocess
 import time
@@ -72,7 +71,7 @@ def post(node, token, path, body):
 
 
 def audit_log(node):
-    return next(pathlib.Path(node.directory).rglob("audit.log")).read_text()
+    return "".join((node.data / name).read_text() for name in ("audit.log", "audit_rejected.log"))
 
 
 def audited(node, user, outcome="asked"):
@@ -186,11 +185,49 @@ def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_p
         client = redis.Redis(port=node.resp, password=token, socket_timeout=60)
         batch = client.pipeline(transaction=False)
         for number in range(5_000):
-            batch.execute_command("CACHE.DROP", number)
+            batch.execute_command("CACHE.INVALIDATE", number, "prefix")
         batch.flushall().execute(raise_on_error=False)
         lines = [line["deed"] for line in map(json.loads, audit_log(node).splitlines())
                  if line["outcome"] == "asked"]
         assert 1_000 < len(lines) < 1_200 and lines[-1].startswith("resp flushall")
+
+
+def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_path):
+    settings = {**secured(tmp_path), "access.audit_log_max": "1MiB"}
+    with Cluster(tmp_path / "cluster", count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        token = token_of(node, "reader", "--grant", "reader:kv:")
+        changes = (node.data / "audit.log").read_text()
+        assert "POST /access/tokens" in changes
+        reader = redis.Redis(port=node.resp, password=token, socket_timeout=60)
+        for words in (["FLUSHALL"], ["FUNCTION", "FLUSH"], ["QUEUE.DROP", "q"],
+                      ["CACHE.INVALIDATE", "default", "l"], ["KV.DROPINDEX", "i"]):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                reader.execute_command(*words)
+        for path, body in ROUTES.items():
+            assert post(node, token, path, body).status_code == 403
+        assert len(audited(node, "reader", "403")) == 7
+        for _ in range(60):
+            assert post(node, "wrong", f"/v1/queues/{'x' * 1_000}/redrive", {}).status_code == 401
+        assert (node.data / "audit.log").read_text() == changes
+
+        root = node.client(30)
+        for number in range(1_000):
+            root.post(f"/v1/queues/{number}{'x' * 1_000}/redrive",
+                      headers={"Authorization": f"Bearer {ROOT}"})
+        root.close()
+        assert sum(path.stat().st_size for path in node.data.glob("audit*.log")) <= 1 << 20
+
+        def verify():
+            return subprocess.run([BINARY, "audit", "verify", node.data], capture_output=True,
+                                  text=True, timeout=60, check=False)
+        node.stop()
+        assert verify().returncode == 0 and "lines 1 to" not in verify().stdout
+        rejected = node.data / "audit_rejected.log"
+        rejected.write_text(rejected.read_text().replace('"node":1', '"node":2', 1))
+        assert verify().returncode == 1
 
 
 def test_a_denial_in_a_script_of_a_transaction_is_audited(node):

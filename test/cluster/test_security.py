@@ -221,7 +221,7 @@ def revoke_and_look_back(first, last, token):
     log = (last.data / "audit.log").read_text()
     assert head["chain"] in log and PASSWORD not in log and "r" * 48 not in log
     assert '"caller":"ada"' in log and "/access/users/ada" in log
-    logs = [(node.data / "audit.log").read_text() for node in (first, last)]
+    logs = [path.read_text() for node in (first, last) for path in node.data.glob("audit*.log")]
     assert any('"deed":"resp ' in each for each in logs)
     tampered = last.directory / "tampered.log"
     tampered.write_text(log.replace('"caller":"ada"', '"caller":"eve"', 1))

@@ -564,7 +564,9 @@ AcceptResult create_index(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  client.audit("kv.createindex " + std::string(arguments[1]), "asked");
+  if (client.login().has_rights(rights::kAdmin, "")) {
+    client.audit("kv.createindex " + std::string(arguments[1]), "asked");
+  }
   client.context().kv.create_index({.keyspace = client.database(),
                                     .index = arguments[1],
                                     .path = arguments[2],
@@ -580,7 +582,9 @@ AcceptResult drop_index(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  client.audit("kv.dropindex " + std::string(arguments[1]), "asked");
+  if (client.login().has_rights(rights::kAdmin, "")) {
+    client.audit("kv.dropindex " + std::string(arguments[1]), "asked");
+  }
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(),
                                  reply_callback(client, *ticket, write_changed));

@@ -87,7 +87,7 @@ void write_answer(const ReplyTarget& target, const VerbInfo& verb,
 }
 
 // Writes administrative and destructive commands to the audit log. The line is written before the
-// call, because its outcome may never become known.
+// command leaves this node, because its outcome may never become known.
 void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
   if (command.verb->is_administrative() || command.verb->is_destructive()) {
     client.audit(
@@ -119,7 +119,6 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   const VerbInfo& verb = *command.verb;
   const verb::AnyApi& api = api_of(client, command);
   const ReplyTarget target = reply_target_of(client, ticket);
-  audit_verb(client, command, arguments);
   ArgumentFieldSource source(arguments.subspan(1), command.fields);
   verb::CallOptions options = call_options(client);
   if (verb.may_wait) {
@@ -130,12 +129,12 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
       options.wait_until = client.context().clock.now() + wait;
     }
   }
-  const auto ended = std::make_shared<bool>(false);
+  const auto outcome = std::make_shared<std::optional<Code>>();
   const uint64_t call =
       api.call(verb, source, options,
-               [target, ended, &verb, blocks = options.wait_until != Instant()](
+               [target, outcome, &verb, blocks = options.wait_until != Instant()](
                    const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
-                 *ended = true;
+                 *outcome = response.status().code();
                  if (!blocks) {
                    target.report_if_timed_out(response, origin, RequestKind::kService);
                  }
@@ -144,7 +143,10 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
                  }
                  write_answer(target, verb, response);
                });
-  if (verb.may_wait && !*ended) {
+  if (*outcome != Code::kPermissionDenied) {  // a denial is logged with its error reply
+    audit_verb(client, command, arguments);
+  }
+  if (verb.may_wait && !outcome->has_value()) {
     client.begin_wait([&api, call, target] {
       api.cancel(call);
       target.fail("UNAVAILABLE the wait was cancelled");

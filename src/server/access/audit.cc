@@ -29,7 +29,11 @@ constexpr size_t kFieldBytesMax = 1024;
 // An upper bound for a line: four fields, in which JSON may expand each byte to six (\u0001), plus
 // the fixed part.
 constexpr size_t kLineBytesMax = 4 * 6 * kFieldBytesMax + 1024;
-constexpr std::string_view kKeptName = "audit-";
+// A chain has about this many files, so that the removal of one leaves most of its lines.
+constexpr uint64_t kFilesPerChain = 8;
+constexpr uint64_t kAuditFileBytesMax = 64 * 1024 * 1024;
+// Denials get 1/kDenialParts of the size limit.
+constexpr uint64_t kDenialParts = 4;
 constexpr std::string_view kKeptEnd = ".log";
 
 Status file_error(const std::string& path) {
@@ -115,69 +119,72 @@ Result<AuditTail> read_tail(int file, const std::string& path) {
   return AuditTail{begin + last + 1, number, std::string(line.chain_hash)};
 }
 
-uint64_t log_file_number(std::string_view name) {
-  uint64_t number = 0;
-  if (name.size() <= kKeptName.size() + kKeptEnd.size() || !name.starts_with(kKeptName) ||
-      !name.ends_with(kKeptEnd)) {
+Result<AuditTail> read_tail(const std::string& path) {
+  const int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
+  Result<AuditTail> tail = read_tail(file, path);
+  ::close(file);
+  return tail;
+}
+
+// Returns the number in the name of a rotated file of the chain `name`, or 0 for any other file.
+uint64_t log_file_number(std::string_view file, std::string_view name) {
+  const std::string prefix = std::string(name) + "-";
+  if (!file.starts_with(prefix) || !file.ends_with(kKeptEnd)) {
     return 0;
   }
-  name.remove_prefix(kKeptName.size());
-  name.remove_suffix(kKeptEnd.size());
-  const auto [end, error] = std::from_chars(name.data(), name.data() + name.size(), number);
-  if (error == std::errc() && end == name.data() + name.size()) {
+  file = file.substr(prefix.size(), file.size() - prefix.size() - kKeptEnd.size());
+  uint64_t number = 0;
+  const auto [end, error] = std::from_chars(file.data(), file.data() + file.size(), number);
+  if (error == std::errc() && end == file.data() + file.size()) {
     return number;
   }
   return 0;
 }
 
-// Reads the last line of the newest rotated file. The hash chain continues from that line if
-// audit.log is empty, as after a crash right after a rotation.
-Result<AuditTail> read_newest_rotated(const std::string& directory) {
-  const std::vector<std::string> files = audit_files(directory);
-  for (auto path = files.rbegin(); path != files.rend(); ++path) {
-    if (!path->ends_with("/audit.log")) {
-      const int file = ::open(path->c_str(), O_RDONLY | O_CLOEXEC);
-      Result<AuditTail> end = read_tail(file, *path);
-      ::close(file);
-      return end;
-    }
+// Returns 0 if the file has been moved away.
+uint64_t audit_file_bytes(const std::string& path) {
+  std::error_code error;
+  const uint64_t bytes = std::filesystem::file_size(path, error);
+  return error ? 0 : bytes;
+}
+
+std::string removal_action(uint64_t last_line) {
+  return "remove lines up to " + std::to_string(last_line);
+}
+
+Status chain_error(uint64_t number, const std::string& reason) {
+  return Status(Code::kCorrupted,
+                "line " + std::to_string(number) + " " + reason + ": the log was tampered with");
+}
+
+Status missing_lines_error(uint64_t first, uint64_t last) {
+  std::string lines = "line " + std::to_string(first) + " is";
+  if (last > first) {
+    lines = "lines " + std::to_string(first) + " to " + std::to_string(last) + " are";
   }
-  return AuditTail();
+  return Status(Code::kCorrupted,
+                lines + " missing: the log was tampered with, or not all of its files were given");
 }
 
 }  // namespace
 
-AuditLog::AuditLog(const env::Clock& clock, std::string directory, uint32_t node)
-    : clock_(clock), directory_(std::move(directory)), node_(node) {}
+// ---- the log ------------------------------------------------------------------------------------
 
-AuditLog::~AuditLog() {
-  if (file_ >= 0) {
-    sync();
-    ::close(file_);
-  }
-}
+AuditLog::AuditLog(const env::Clock& clock, const std::string& directory, uint32_t node,
+                   uint64_t bytes_max)
+    : clock_(clock),
+      changes_(clock, {directory, kAuditChanges, node, bytes_max - bytes_max / kDenialParts}),
+      denials_(clock, {directory, kAuditDenials, node, bytes_max / kDenialParts}) {}
+
+AuditLog::~AuditLog() { sync(); }
 
 Result<std::unique_ptr<AuditLog>> AuditLog::open(const env::Clock& clock,
-                                                 const std::string& directory, uint32_t node) {
-  std::unique_ptr<AuditLog> audit(new AuditLog(clock, directory, node));
-  RETURN_IF_ERROR(audit->open_file());
+                                                 const std::string& directory, uint32_t node,
+                                                 uint64_t bytes_max) {
+  std::unique_ptr<AuditLog> audit(new AuditLog(clock, directory, node, bytes_max));
+  RETURN_IF_ERROR(audit->changes_.open());
+  RETURN_IF_ERROR(audit->denials_.open());
   return audit;
-}
-
-Status AuditLog::open_file() {
-  const std::string path = directory_ + "/audit.log";
-  file_ = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-  const Result<AuditTail> end = read_tail(file_, path);
-  RETURN_IF_ERROR(end);
-  if (::ftruncate(file_, static_cast<off_t>(end->bytes)) != 0) {
-    return file_error(path);
-  }
-  file_bytes_ = end->bytes;
-  const Result<AuditTail> before = end->number == 0 ? read_newest_rotated(directory_) : end;
-  RETURN_IF_ERROR(before);
-  next_ = before->number + 1;
-  chain_hash_ = before->chain_hash;
-  return Status::success();
 }
 
 void AuditLog::record(const AuditEvent& event) {
@@ -187,12 +194,11 @@ void AuditLog::record(const AuditEvent& event) {
   denial_tokens_ =
       std::min(denial_tokens_ + std::min(elapsed_seconds, kRefusalsAtOnce), kRefusalsAtOnce);
   if (event.is_denied && denial_tokens_ == 0) {
-    ++dropped_;
-    return;
+    return denials_.count_dropped();
   }
   if (event.is_denied) {
     --denial_tokens_;
-    return append(event);
+    return denials_.append(event);
   }
   AuditEvent logged = event;
   std::string summary;
@@ -212,14 +218,14 @@ void AuditLog::record(const AuditEvent& event) {
   }
   const auto [known, is_new] = repeats_.try_emplace(key_of(logged), 0);
   if (is_new) {
-    append(logged);
+    changes_.append(logged);
   } else {
     ++known->second;
   }
 }
 
-// Rate-limits logging with a token bucket per caller. Returns false if no token is left. Requests
-// are logged before they are authorized, so without this limit any user could fill the disk.
+// Rate-limits logging with a token bucket per caller. Returns false if no token is left. Without
+// this limit, one user could soon replace all other lines with cheap requests.
 bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
   int64_t& full_at = bucket_full_at_[std::string(caller)];
   full_at = std::clamp(full_at, second, second + kRequestsAtOnce);
@@ -230,13 +236,66 @@ bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
   return true;
 }
 
-void AuditLog::append(const AuditEvent& event) {
-  if (file_bytes_ + kLineBytesMax > kFileBytesMax) {
-    rotate();
+void AuditLog::sync() {
+  for (const auto& [fields, count] : std::exchange(repeats_, {})) {
+    if (count > 0) {
+      changes_.append(
+          {fields[0], fields[1], fields[2], fields[3] + ", " + std::to_string(count) + " more"});
+    }
   }
+  changes_.sync();
+  denials_.sync();
+}
+
+// ---- one chain of files -------------------------------------------------------------------------
+
+AuditChain::AuditChain(const env::Clock& clock, Options options)
+    : clock_(clock),
+      options_(std::move(options)),
+      file_bytes_max_(std::min(options_.bytes_max / kFilesPerChain, kAuditFileBytesMax)) {}
+
+AuditChain::~AuditChain() {
+  if (file_ >= 0) {
+    ::close(file_);
+  }
+}
+
+std::string AuditChain::path_of(std::string_view suffix) const {
+  return (options_.directory + "/").append(options_.name).append(suffix).append(kKeptEnd);
+}
+
+Status AuditChain::open() {
+  const std::string path = path_of("");
+  file_ = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+  Result<AuditTail> tail = read_tail(file_, path);
+  RETURN_IF_ERROR(tail);
+  if (::ftruncate(file_, static_cast<off_t>(tail->bytes)) != 0) {
+    return file_error(path);
+  }
+  file_bytes_ = tail->bytes;
+  // After a crash right after a rotation, the chain continues from the newest rotated file.
+  if (const std::vector<std::string> files = audit_files(options_.directory, options_.name);
+      tail->number == 0 && files.size() > 1) {
+    tail = read_tail(files[files.size() - 2]);
+    RETURN_IF_ERROR(tail);
+  }
+  next_ = tail->number + 1;
+  chain_hash_ = tail->chain_hash;
+  remove_old_files();
+  return Status::success();
+}
+
+void AuditChain::append(const AuditEvent& event) {
+  write_line(event);
+  while (std::exchange(has_rotated_, false)) {
+    remove_old_files();
+  }
+}
+
+void AuditChain::write_line(const AuditEvent& event) {
   const json::object object = {{"line", next_},
                                {"at_ms", clock_.wall().millis()},
-                               {"node", node_},
+                               {"node", options_.node},
                                {"caller", sanitize(event.caller)},
                                {"peer", sanitize(event.peer)},
                                {"deed", sanitize(event.action)},
@@ -245,6 +304,9 @@ void AuditLog::append(const AuditEvent& event) {
   body.pop_back();  // the closing brace
   std::string chain_hash = next_chain_hash(chain_hash_, body);
   const std::string line = body + std::string(kChainField) + chain_hash + "\"}\n";
+  if (file_bytes_ > 0 && file_bytes_ + line.size() > file_bytes_max_) {
+    rotate();
+  }
   if (::write(file_, line.data(), line.size()) != static_cast<ssize_t>(line.size())) {
     failed_ = true;
     // Remove what was written of the line. An incomplete line would break the hash chain for all
@@ -260,11 +322,10 @@ void AuditLog::append(const AuditEvent& event) {
   unsynced_ = true;
 }
 
-void AuditLog::rotate() {
+void AuditChain::rotate() {
   make_durable();
-  const std::string path = directory_ + "/audit.log";
-  const std::string rotated_path =
-      directory_ + "/" + std::string(kKeptName) + std::to_string(next_ - 1) + std::string(kKeptEnd);
+  const std::string path = path_of("");
+  const std::string rotated_path = path_of("-" + std::to_string(next_ - 1));
   if (::rename(path.c_str(), rotated_path.c_str()) != 0) {
     return;  // keep writing to the old file
   }
@@ -276,18 +337,45 @@ void AuditLog::rotate() {
   ::close(file_);
   file_ = file;
   file_bytes_ = 0;
-  // Without this sync, a power cut could remove the new file with all its lines.
-  const int directory = ::open(directory_.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+  has_rotated_ = true;
+  sync_directory();  // otherwise a power cut could remove the new file with all its lines
+}
+
+// Makes room for a full new file. The line that records a removal is durable before the file goes,
+// so the remaining files can be verified after any crash. A file whose last line is damaged stays
+// for the operator to inspect, and so do the newer ones.
+void AuditChain::remove_old_files() {
+  std::vector<std::string> files = audit_files(options_.directory, options_.name);
+  std::erase(files, path_of(""));
+  rotated_bytes_ = 0;
+  for (const std::string& path : files) {
+    rotated_bytes_ += audit_file_bytes(path);
+  }
+  for (const std::string& path : files) {
+    if (rotated_bytes_ + file_bytes_max_ <= options_.bytes_max) {
+      return;
+    }
+    const Result<AuditTail> tail = read_tail(path);
+    if (!tail.ok()) {
+      return;
+    }
+    write_line({"", "", removal_action(tail->number), tail->chain_hash});
+    make_durable();
+    if (failed_ || ::unlink(path.c_str()) != 0) {
+      return;
+    }
+    sync_directory();
+    rotated_bytes_ -= std::min(rotated_bytes_, tail->bytes);
+  }
+}
+
+void AuditChain::sync_directory() {
+  const int directory = ::open(options_.directory.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   failed_ = directory < 0 || ::fsync(directory) != 0 || failed_;
   ::close(directory);
 }
 
-void AuditLog::sync() {
-  for (const auto& [fields, count] : std::exchange(repeats_, {})) {
-    if (count > 0) {
-      append({fields[0], fields[1], fields[2], fields[3] + ", " + std::to_string(count) + " more"});
-    }
-  }
+void AuditChain::sync() {
   if (dropped_ > 0) {
     const uint64_t count = std::exchange(dropped_, 0);
     const std::string action = std::to_string(count) + " more events were not logged";
@@ -297,23 +385,26 @@ void AuditLog::sync() {
   make_durable();
 }
 
-void AuditLog::make_durable() {
+void AuditChain::make_durable() {
   if (unsynced_) {
     failed_ = ::fdatasync(file_) != 0 || failed_;
     unsynced_ = false;
   }
 }
 
-std::vector<std::string> audit_files(const std::string& directory) {
+// ---- verification -------------------------------------------------------------------------------
+
+std::vector<std::string> audit_files(const std::string& directory, std::string_view name) {
   std::map<uint64_t, std::string> found;
   std::error_code error;
   const std::filesystem::directory_iterator end;
   for (std::filesystem::directory_iterator at(directory, error); !error && at != end;
        at.increment(error)) {
-    const std::string name = at->path().filename().string();
-    const uint64_t number = name == "audit.log" ? UINT64_MAX : log_file_number(name);
+    const std::string file = at->path().filename().string();
+    const bool is_newest = file == std::string(name).append(kKeptEnd);
+    const uint64_t number = is_newest ? UINT64_MAX : log_file_number(file, name);
     if (number != 0) {
-      found[number] = directory + "/" + name;
+      found[number] = directory + "/" + file;
     }
   }
   std::vector<std::string> files;
@@ -341,28 +432,22 @@ Status AuditLogVerifier::add(std::string_view text) {
 }
 
 Status AuditLogVerifier::add_line(std::string_view raw_line) {
-  const auto chain_error = [](uint64_t number, const std::string& reason) {
-    return Status(Code::kCorrupted,
-                  "line " + std::to_string(number) + " " + reason + ": the log was tampered with");
-  };
   AuditLine line;
   const uint64_t number = split_line(raw_line, line) ? line_number_of(line.body) : 0;
   if (number == 0) {
     return chain_error(last_ + 1, "cannot be read");
   }
-  const bool any_number_allowed = first_ == 0 && !known_.initial.empty();
-  const uint64_t expected = any_number_allowed ? number : last_ + 1;
+  const uint64_t expected = first_ == 0 ? number : last_ + 1;
   if (number < expected) {
     return chain_error(number, "comes after line " + std::to_string(last_));
   }
   if (number > expected) {
-    return Status(Code::kCorrupted,
-                  (number == expected + 1 ? "line " + std::to_string(expected) + " is missing"
-                                          : "lines " + std::to_string(expected) + " to " +
-                                                std::to_string(number - 1) + " are missing") +
-                      ": the log was tampered with, or not all of its files were given");
+    return missing_lines_error(expected, number - 1);
   }
-  if (next_chain_hash(chain_hash_, line.body) != line.chain_hash) {
+  if (first_ == 0 && number > 1 && known_.initial.empty()) {
+    unchecked_body_ = line.body;
+    unchecked_hash_ = line.chain_hash;
+  } else if (next_chain_hash(chain_hash_, line.body) != line.chain_hash) {
     return chain_error(number, "does not match the hash chain");
   }
   if (first_ == 0) {
@@ -371,6 +456,26 @@ Status AuditLogVerifier::add_line(std::string_view raw_line) {
   last_ = number;
   chain_hash_ = line.chain_hash;
   found_required_hash_ = found_required_hash_ || chain_hash_ == known_.required;
+  return check_removal(line.body);
+}
+
+// If this line records the removal of all lines before the first one, it has the chain value with
+// which the first one must continue. No client can forge it: a request has a peer or a caller, and
+// quotes within its fields are escaped.
+Status AuditLogVerifier::check_removal(std::string_view body) {
+  if (unchecked_body_.empty()) {
+    return Status::success();
+  }
+  const std::string fields =
+      R"("caller":"","peer":"","deed":")" + removal_action(first_ - 1) + R"(","outcome":")";
+  const size_t found = body.find(fields);
+  if (found == std::string_view::npos) {
+    return Status::success();
+  }
+  const std::string_view previous_hash = body.substr(found + fields.size(), kAuditStart.size());
+  if (next_chain_hash(previous_hash, std::exchange(unchecked_body_, {})) != unchecked_hash_) {
+    return chain_error(first_, "does not match the hash chain");
+  }
   return Status::success();
 }
 
@@ -379,9 +484,13 @@ Status AuditLogVerifier::finish() const {
     return Status(Code::kCorrupted,
                   "the log is empty, although a node writes a line each time it starts");
   }
+  if (!unchecked_body_.empty()) {
+    return missing_lines_error(1, first_ - 1);
+  }
   if (!known_.required.empty() && !found_required_hash_) {
     return Status(Code::kCorrupted, "no line has the chain hash " + known_.required +
-                                        ": the log was truncated before that line");
+                                        ": the log was truncated before that line" +
+                                        (first_ > 1 ? ", or the line was in an older file" : ""));
   }
   return Status::success();
 }

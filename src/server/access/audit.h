@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// AuditLog: a file that records who changed the cluster and who was denied access, as one JSON
-// object per line. The lines form a hash chain: each line's "chain" is the SHA-256 of the previous
-// chain value and the line itself. So `quorate audit verify` detects a line that was changed,
-// removed or inserted. The chain begins at line 1, so a missing beginning is detected too. The log
-// alone cannot show that its newest lines were cut off: store the last chain value elsewhere (GET
-// /access/audit).
+// AuditLog: files that record who changed the cluster and who was denied access, as one JSON object
+// per line. Changes and denials go to separate AuditChains, each with its own share of the size
+// limit, so that a flood of denials cannot push out a change.
+//
+// In an AuditChain, each line's "chain" is the SHA-256 of the previous chain value and the line
+// itself. So `quorate audit verify` detects a line that was changed, removed or inserted. The chain
+// begins at line 1, and a later line records each removal of an old file, so a missing beginning is
+// detected too. The log alone cannot show that its newest lines were cut off: store the last chain
+// value elsewhere (GET /access/audit).
 //
 // A line is in the file when record() returns, and durable after the next sync(), at most a second
-// later. Denials are rate-limited, and the excess is only counted, so that failed logins cannot
-// fill the disk. Likewise, identical events between two calls of sync() are logged once and then
-// only counted. At kFileBytesMax the file is rotated to audit-<number of its last line>.log, and
-// the chain continues in the new file.
+// later. Denials are rate-limited, and the excess is only counted. Likewise, identical events
+// between two calls of sync() are logged once and then only counted.
 #pragma once
 
 #include <array>
@@ -37,20 +38,72 @@ struct AuditEvent {
   bool is_denied = false;
 };
 
+// The names of the two chains, with which the names of their files begin.
+inline constexpr std::string_view kAuditChanges = "audit";
+inline constexpr std::string_view kAuditDenials = "audit_rejected";
+
+// One sequence of lines. They are appended to <name>.log, which is renamed to <name>-<number of its
+// last line>.log when it is full. The oldest files are removed to stay within `bytes_max`.
+class AuditChain {
+ public:
+  struct Options {
+    std::string directory;
+    std::string_view name;
+    uint32_t node = 0;
+    uint64_t bytes_max = 0;
+  };
+  AuditChain(const env::Clock& clock, Options options);
+  ~AuditChain();
+  AuditChain(const AuditChain&) = delete;
+  AuditChain& operator=(const AuditChain&) = delete;
+
+  [[nodiscard]] Status open();
+  void append(const AuditEvent& event);
+  // Counts an event that gets no line. sync() logs the count.
+  void count_dropped() { ++dropped_; }
+  void sync();
+
+  [[nodiscard]] uint64_t lines() const { return next_ - 1; }
+  [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
+  [[nodiscard]] uint64_t bytes() const { return rotated_bytes_ + file_bytes_; }
+  [[nodiscard]] bool failed() const { return failed_; }
+
+ private:
+  [[nodiscard]] std::string path_of(std::string_view suffix) const;
+  void write_line(const AuditEvent& event);
+  void make_durable();
+  void sync_directory();
+  void rotate();
+  void remove_old_files();
+
+  const env::Clock& clock_;
+  const Options options_;
+  const uint64_t file_bytes_max_;
+  int file_ = -1;
+  uint64_t file_bytes_ = 0;
+  uint64_t rotated_bytes_ = 0;  // as of the last remove_old_files()
+  uint64_t next_ = 1;
+  std::string chain_hash_{kAuditStart};
+  uint64_t dropped_ = 0;
+  bool has_rotated_ = false;  // since the last remove_old_files()
+  bool unsynced_ = false;
+  bool failed_ = false;
+};
+
 class AuditLog {
  public:
-  static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
   // The logging of denied requests is rate-limited to one per second, with this burst size.
   static constexpr int64_t kRefusalsAtOnce = 100;
   // Requests are logged before they run, with the outcome "asked". These lines are rate-limited per
   // caller, with this burst size. Requests above the limit are logged without their details.
   static constexpr int64_t kRequestsAtOnce = 1'000;
 
-  // Opens `directory`/audit.log for appending. Returns kCorrupted if the last line is invalid, so
-  // that an operator can inspect the file before anything is appended.
+  // Opens the log in `directory` for appending. Its files take at most `bytes_max` bytes together.
+  // Returns kCorrupted if a last line is invalid, so that an operator can inspect the file before
+  // anything is appended.
   [[nodiscard]] static Result<std::unique_ptr<AuditLog>> open(const env::Clock& clock,
                                                               const std::string& directory,
-                                                              uint32_t node);
+                                                              uint32_t node, uint64_t bytes_max);
   ~AuditLog();
   AuditLog(const AuditLog&) = delete;
   AuditLog& operator=(const AuditLog&) = delete;
@@ -60,45 +113,39 @@ class AuditLog {
   // events were only counted, because they were repeats or exceeded the rate limit.
   void sync();
 
-  [[nodiscard]] uint64_t lines() const { return next_ - 1; }
-  [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
-  [[nodiscard]] bool failed() const { return failed_; }
+  // These three describe the chain of changes.
+  [[nodiscard]] uint64_t lines() const { return changes_.lines(); }
+  [[nodiscard]] const std::string& chain_hash() const { return changes_.chain_hash(); }
+  [[nodiscard]] bool failed() const { return changes_.failed(); }
+  // The size of the files of both chains.
+  [[nodiscard]] uint64_t bytes() const { return changes_.bytes() + denials_.bytes(); }
 
  private:
-  AuditLog(const env::Clock& clock, std::string directory, uint32_t node);
+  AuditLog(const env::Clock& clock, const std::string& directory, uint32_t node,
+           uint64_t bytes_max);
 
-  [[nodiscard]] Status open_file();
   [[nodiscard]] bool take_request_token(std::string_view caller, int64_t second);
-  void append(const AuditEvent& event);
-  void make_durable();
-  void rotate();
 
   const env::Clock& clock_;
-  const std::string directory_;
-  const uint32_t node_;
-  int file_ = -1;
-  uint64_t file_bytes_ = 0;
-  uint64_t next_ = 1;
-  std::string chain_hash_{kAuditStart};
+  AuditChain changes_;
+  AuditChain denials_;
   int64_t current_second_ = 0;
   int64_t denial_tokens_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
-  uint64_t dropped_ = 0;
   // The state of the per-caller rate limit (see kRequestsAtOnce): the time, in seconds, at which
   // each caller's token bucket will be full again.
   std::map<std::string, int64_t> bucket_full_at_;
   // Counts how often each event has repeated since the last sync(). The key is the event's caller,
   // peer, action and outcome.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
-  bool unsynced_ = false;
-  bool failed_ = false;
 };
 
-// Returns the paths of the audit log's files in `directory`, oldest first.
-[[nodiscard]] std::vector<std::string> audit_files(const std::string& directory);
+// Returns the paths of the files of one chain in `directory`, oldest first.
+[[nodiscard]] std::vector<std::string> audit_files(const std::string& directory,
+                                                   std::string_view name = kAuditChanges);
 
 // Verifies the files of an audit log in order. Each line has a hash that also covers the lines
 // before it. Returns kCorrupted, with the line number, if a hash is wrong or a line is missing
-// (including line 1).
+// (including line 1, unless a later line records its removal).
 class AuditLogVerifier {
  public:
   struct KnownHashes {
@@ -117,12 +164,17 @@ class AuditLogVerifier {
 
  private:
   [[nodiscard]] Status add_line(std::string_view line);
+  [[nodiscard]] Status check_removal(std::string_view body);
 
   const KnownHashes known_;
   uint64_t first_ = 0;
   uint64_t last_ = 0;
   std::string chain_hash_;  // after the last line
   bool found_required_hash_ = false;
+  // If the log does not begin at line 1, its first line can only be checked against the line that
+  // records the removal of the earlier ones. Until then, these are its body and its chain value.
+  std::string unchecked_body_;
+  std::string unchecked_hash_;
 };
 
 }  // namespace quorate::server

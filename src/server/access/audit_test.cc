@@ -3,6 +3,7 @@
 
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
@@ -23,6 +24,8 @@ Result<AuditLogVerifier> verify_audit(const std::string& text,
 
 class AuditTest : public ::testing::Test {
  protected:
+  static constexpr uint64_t kBytesMax = 1 << 20;
+
   AuditTest() {
     char name[] = "/tmp/quorate-audit-XXXXXX";
     directory_ = ::mkdtemp(name);
@@ -30,7 +33,7 @@ class AuditTest : public ::testing::Test {
   ~AuditTest() override { std::filesystem::remove_all(directory_); }
 
   std::unique_ptr<AuditLog> open() {
-    auto audit = AuditLog::open(clock_, directory_, 7);
+    auto audit = AuditLog::open(clock_, directory_, 7, kBytesMax);
     EXPECT_TRUE(audit.ok());
     return audit.ok() ? std::move(*audit) : nullptr;
   }
@@ -38,6 +41,14 @@ class AuditTest : public ::testing::Test {
   static std::string text_of(const std::string& path) {
     std::ifstream file(path, std::ios::binary);
     return {std::istreambuf_iterator<char>(file), {}};
+  }
+  // Returns the contents of all files of a chain.
+  std::string all_text(std::string_view name) const {
+    std::string all;
+    for (const std::string& path : audit_files(directory_, name)) {
+      all += text_of(path);
+    }
+    return all;
   }
   void store(const std::string& text) const {
     std::ofstream(directory_ + "/audit.log", std::ios::binary) << text;
@@ -141,43 +152,68 @@ class FastClock : public env::Clock {
   int64_t seconds = 1;
 };
 
-TEST_F(AuditTest, a_full_file_is_rotated_during_a_flood_of_events) {
+TEST_F(AuditTest, denials_stay_within_their_share_and_do_not_push_out_a_change) {
   FastClock clock;
   const std::string rude(1'000, '\x01');  // six times as long in JSON
   {
-    const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7).value();
-    while (audit_files(directory_).size() == 1) {
-      for (int64_t i = 0; i < AuditLog::kRefusalsAtOnce + 1; ++i) {
-        audit->record({rude, rude, rude, "401", true});  // the last is counted, not written
-      }
-      clock.seconds += AuditLog::kRefusalsAtOnce;
+    const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7, kBytesMax).value();
+    audit->record({"ada", "", "POST /access/tokens", "200"});
+    for (int i = 0; i < 100; ++i) {
+      audit->record({rude, rude, rude, "401", true});
+      ++clock.seconds;
+      ASSERT_LE(all_text(kAuditDenials).size(), kBytesMax / 4);
     }
+    EXPECT_EQ(audit->bytes(), all_text(kAuditDenials).size() + text().size());
   }
-  AuditLogVerifier check({});
-  for (const std::string& path : audit_files(directory_)) {
-    const Status status = check.add(text_of(path));
-    ASSERT_TRUE(status.ok()) << path << ": " << status.message();
-  }
-  EXPECT_EQ(AuditLog::open(clock, directory_, 7).status(), Status::success())
-      << "after a long line";
+  EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
+  const auto report = verify_audit(all_text(kAuditDenials));
+  ASSERT_TRUE(report.ok()) << report.status().message();
+  EXPECT_GT(report->first(), 1u);
+  EXPECT_NE(open(), nullptr) << "after a long line";
+}
+
+TEST_F(AuditTest, only_the_node_can_remove_old_files_without_breaking_the_chain) {
+  const auto record_changes = [this](uint64_t bytes_max) {
+    const auto audit = AuditLog::open(clock_, directory_, 7, bytes_max).value();
+    for (int i = 0; i < 1'500; ++i) {
+      audit->record({"ada", std::to_string(i), std::string(1'000, 'x'), "200"});
+    }
+  };
+  record_changes(16 * kBytesMax);
+  EXPECT_EQ(verify_audit(all_text(kAuditChanges))->first(), 1u);
+  record_changes(kBytesMax);
+  const std::string rest = all_text(kAuditChanges);
+  EXPECT_LE(rest.size(), kBytesMax * 3 / 4);
+  EXPECT_GT(rest.size(), kBytesMax / 2);
+  const auto report = verify_audit(rest);
+  ASSERT_TRUE(report.ok()) << report.status().message();
+  EXPECT_GT(report->first(), 1'500u);
+
+  std::string changed = rest;
+  changed.replace(changed.find("ada"), 3, "eve");
+  EXPECT_FALSE(verify_audit(changed).ok()) << "the first line is checked too";
+  EXPECT_FALSE(verify_audit(rest.substr(rest.find('\n') + 1)).ok());
+  std::filesystem::remove(audit_files(directory_).front());
+  EXPECT_FALSE(verify_audit(all_text(kAuditChanges)).ok());
 }
 
 TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the_log) {
   FastClock clock;
-  const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7).value();
+  const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7, kBytesMax).value();
   for (int i = 0; i < 1'000; ++i) {
     audit->record({"", "", "GET /v1/kv/x", "401", true});
   }
   audit->record({"ada", "", "POST /access/tokens", "200"});
   audit->sync();
-  EXPECT_EQ(audit->lines(), uint64_t{AuditLog::kRefusalsAtOnce} + 2);
+  const auto denial_lines = [this] { return std::ranges::count(all_text(kAuditDenials), '\n'); };
+  EXPECT_EQ(denial_lines(), AuditLog::kRefusalsAtOnce + 1);
   EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
-  EXPECT_NE(text().find("900 more events were not logged"), std::string::npos);
+  EXPECT_NE(all_text(kAuditDenials).find("900 more events were not logged"), std::string::npos);
   clock.seconds += 3;
   for (int i = 0; i < 10; ++i) {
     audit->record({"", "", "GET /v1/kv/x", "401", true});
   }
-  EXPECT_EQ(audit->lines(), uint64_t{AuditLog::kRefusalsAtOnce} + 5);
+  EXPECT_EQ(denial_lines(), AuditLog::kRefusalsAtOnce + 4);
 }
 
 TEST_F(AuditTest, repeated_actions_of_one_user_are_logged_as_a_count) {
@@ -203,7 +239,7 @@ TEST_F(AuditTest, a_half_written_line_is_dropped_at_open) {
 
 TEST_F(AuditTest, a_file_that_is_not_an_audit_log_is_not_appended_to) {
   store("what is this\n");
-  EXPECT_EQ(AuditLog::open(clock_, directory_, 7).status().code(), Code::kCorrupted);
+  EXPECT_EQ(AuditLog::open(clock_, directory_, 7, kBytesMax).status().code(), Code::kCorrupted);
   EXPECT_EQ(text(), "what is this\n");
 }
 
@@ -213,9 +249,9 @@ TEST_F(AuditTest, events_over_the_rate_limit_are_counted_and_not_written) {
     audit->record({"", "127.0.0.1:9", "GET /", "401", true});
   }
   audit->sync();
-  EXPECT_LT(audit->lines(), 1'000u);
-  EXPECT_NE(text().find("more events were not logged"), std::string::npos);
-  EXPECT_TRUE(verify_audit(text()).ok());
+  const std::string denials = all_text(kAuditDenials);
+  EXPECT_LT(verify_audit(denials)->last(), 1'000u);
+  EXPECT_NE(denials.find("more events were not logged"), std::string::npos);
 }
 
 }  // namespace

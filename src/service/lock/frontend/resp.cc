@@ -402,19 +402,14 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
                                        ? "this node does not know yet which cluster it belongs to"
                                        : "this node belongs to another cluster"));
   }
-  if (verb->is_administrative()) {  // audit first: the outcome of the call may never be known
-    client.audit("lock." + std::string(verb->verb.name) + " " +
-                     std::string(arguments[4].substr(0, limits::kNameBytesMax)),
-                 "asked");
-  }
   http::Request request;
   request.query.emplace_back("domain", arguments[3]);
   request.body = arguments[4];
   http::JsonFieldSource source(request, http::JsonFieldSource::FieldLocation::kBody);
-  const auto is_done = std::make_shared<bool>(false);
-  const auto done = [target, is_done, cluster_identity = std::move(cluster_identity)](
+  const auto outcome = std::make_shared<std::optional<Code>>();
+  const auto done = [target, outcome, cluster_identity = std::move(cluster_identity)](
                         const Result<verb::AnyAnswerRef>& answer, const state::AnswerOrigin&) {
-    *is_done = true;
+    *outcome = answer.status().code();
     target.end_wait();
     target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
@@ -426,7 +421,13 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
     });
   };
   const uint64_t wait_id = api.call(*verb, source, call_options(client), done);
-  if (verb->verb.waits && wait_id != 0 && !*is_done) {
+  // Audit before the command leaves this node: the outcome of the call may never be known.
+  if (verb->is_administrative() && *outcome != Code::kPermissionDenied) {
+    client.audit("lock." + std::string(verb->verb.name) + " " +
+                     std::string(arguments[4].substr(0, limits::kNameBytesMax)),
+                 "asked");
+  }
+  if (verb->verb.waits && wait_id != 0 && !outcome->has_value()) {
     client.begin_wait([&locks, wait_id, target] {
       locks.give_up(wait_id);
       target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
