@@ -9,62 +9,35 @@
 namespace quorate::wal {
 namespace {
 
-// `runs_` and `terms_` are both sorted lists of index ranges ("parts"), in which each range ends
-// where the next begins. Returns the position of the range that contains `index`.
-template <class Part>
-size_t find_part(const std::vector<Part>& parts, Index index) {
-  auto next = std::upper_bound(parts.begin(), parts.end(), index,
-                               [](Index at, const Part& part) { return at < part.first; });
-  ASSERT(next != parts.begin());
-  return static_cast<size_t>(next - parts.begin()) - 1;
-}
-
-// Removes the index ranges that begin at or after `index`.
-template <class Part>
-void truncate_from(std::vector<Part>& parts, Index index) {
-  while (!parts.empty() && parts.back().first >= index) {
-    parts.pop_back();
-  }
+// `terms` is a sorted list of index ranges, in which each range ends where the next begins. Returns
+// the position of the range that contains `index`.
+size_t find_part(const std::vector<TermRun>& terms, Index index) {
+  const auto next = std::ranges::upper_bound(terms, index, {}, &TermRun::first);
+  ASSERT(next != terms.begin());
+  return static_cast<size_t>(next - terms.begin()) - 1;
 }
 
 // Inserts `part` into the list as the range part.first..last. Existing ranges that it covers
 // completely are removed, and those that it covers partly are shortened or split. `log_last` is the
-// last index of the log. REQUIRES: `parts` already covers part.first..log_last, unless this is an
-// append. For an append, `parts` must end right before part.first, and `log_last` must equal
-// `last`.
-template <class Part>
-void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
-  const Index first = part.first;
-  const auto begin = std::lower_bound(parts.begin(), parts.end(), first,
-                                      [](const Part& p, Index at) { return p.first < at; });
-  const auto end = std::upper_bound(begin, parts.end(), last,
-                                    [](Index at, const Part& p) { return at < p.first; });
-  const bool splits_part = last < log_last && (end == parts.end() || end->first > last.next());
-  if (!splits_part) {
-    if (begin == end) {
-      parts.insert(begin, part);
-    } else {
-      *begin = part;  // if it replaces only one range, the later ones need not move
-      parts.erase(begin + 1, end);
-    }
-    return;
+// last index of the log. REQUIRES: `terms` already covers part.first..log_last.
+void assign(std::vector<TermRun>& terms, Index last, Index log_last, TermRun part) {
+  const TermRun rest{last.next(), terms[find_part(terms, last.next())].term};
+  const auto begin = std::ranges::lower_bound(terms, part.first, {}, &TermRun::first);
+  const auto end = std::ranges::upper_bound(terms, rest.first, {}, &TermRun::first);
+  const auto at = terms.insert(terms.erase(begin, end), part);
+  if (last < log_last) {
+    terms.insert(at + 1, rest);
   }
-  ASSERT(end != parts.begin());
-  Part rest = *(end - 1);
-  rest.first = last.next();
-  const auto at = parts.erase(begin, end);
-  parts.insert(at, {part, rest});
 }
 
 // Trims the list of index ranges, so that it covers only log indexes after `index`. REQUIRES: the
 // last range extends beyond `index`.
-template <class Part>
-void drop_through(std::vector<Part>& parts, Index index) {
-  const auto keep = static_cast<ptrdiff_t>(find_part(parts, index.next()));
-  parts.erase(parts.begin(), parts.begin() + keep);
-  parts.front().first = std::max(parts.front().first, index.next());
-  if (parts.capacity() > 64 && parts.capacity() > 4 * parts.size()) {
-    shrink_to_fit(parts);
+void drop_through(std::vector<TermRun>& terms, Index index) {
+  const auto keep = static_cast<ptrdiff_t>(find_part(terms, index.next()));
+  terms.erase(terms.begin(), terms.begin() + keep);
+  terms.front().first = index.next();
+  if (terms.capacity() > 64 && terms.capacity() > 4 * terms.size()) {
+    shrink_to_fit(terms);
   }
 }
 
@@ -77,7 +50,6 @@ void GroupLogIndex::append(Index first, Index last, EntryRun run) {
   }
   run.first = first;
   runs_.push_back(run);
-  bytes_ += run.bytes;
   grow(last, last_term());
 }
 
@@ -105,21 +77,11 @@ void GroupLogIndex::replace_runs(Index last, EntryRun run) {
   // run may cover only part of an old run, whose size (`bytes`) must still be counted exactly once.
   // If a remainder of the old run precedes the new run, that remainder keeps the whole size. If
   // not, the remainder after the new run gets it.
-  const size_t last_overlapped = find_run(last);
-  const EntryRun cut = runs_[last_overlapped];
-  for (size_t i = last_overlapped; runs_[i].first >= run.first; --i) {
-    bytes_ -= runs_[i].bytes;
-    if (i == 0) {
-      break;
-    }
-  }
-  const bool rest = last < end_of(last_overlapped);
-  assign(runs_, last, last_, run);
-  bytes_ += run.bytes;
-  if (rest) {
-    EntryRun& tail_run = runs_[find_run(last.next())];
-    tail_run.bytes = cut.first >= run.first ? cut.bytes : 0;
-    bytes_ += tail_run.bytes;
+  const BoundedRun cut = run_at(last);
+  runs_.erase(run.first, last);
+  runs_.insert(run);
+  if (last < cut.last) {
+    runs_.insert({last.next(), cut.batch, cut.item, cut.first >= run.first ? cut.bytes : 0});
   }
 }
 
@@ -172,26 +134,27 @@ void GroupLogIndex::compact(Index index, Term term) {
   compacted_ = index;
   compacted_term_ = term;
   if (index >= last_) {
+    runs_.erase(Index(), last_);
     last_ = index;
-    bytes_ = 0;
-    std::vector<EntryRun>().swap(runs_);
     std::vector<TermRun>().swap(terms_);
     return;
   }
-  for (size_t i = 0; end_of(i) <= index; ++i) {
-    bytes_ -= runs_[i].bytes;
-  }
-  drop_through(runs_, index);
+  EntryRun oldest = runs_.find(index.next()).run;
+  oldest.first = index.next();
+  runs_.erase(Index(), oldest.first);
+  runs_.insert(oldest);
   drop_through(terms_, index);
 }
 
 void GroupLogIndex::truncate(Index index) {
-  while (!runs_.empty() && runs_.back().first >= index) {
-    bytes_ -= runs_.back().bytes;
-    runs_.pop_back();
+  if (index > last_) {
+    return;
   }
-  truncate_from(terms_, index);
-  last_ = std::min(last_, index.previous());
+  runs_.erase(index, last_);
+  while (!terms_.empty() && terms_.back().first >= index) {
+    terms_.pop_back();
+  }
+  last_ = index.previous();
 }
 
 Term GroupLogIndex::term_at(Index index) const {
@@ -204,28 +167,20 @@ Term GroupLogIndex::term_at(Index index) const {
   return terms_[find_part(terms_, index)].term;
 }
 
-size_t GroupLogIndex::find_run(Index index) const {
+BoundedRun GroupLogIndex::run_at(Index index) const {
   ASSERT(index > compacted_ && index <= last_);
-  return find_part(runs_, index);
-}
-
-Index GroupLogIndex::end_of(size_t run) const {
-  if (run + 1 < runs_.size()) {
-    return runs_[run + 1].first.previous();
-  }
-  return last_;
+  const RunList::FoundRun found = runs_.find(index);
+  return {found.run, found.next.none() ? last_ : found.next.previous()};
 }
 
 std::vector<LogHole> GroupLogIndex::holes() const {
   std::vector<LogHole> holes;
-  for (size_t i = 0; i < runs_.size(); ++i) {
-    if (!runs_[i].is_hole()) {
-      continue;
-    }
-    if (!holes.empty() && holes.back().last.next() == runs_[i].first) {
-      holes.back().last = end_of(i);
+  for (const EntryRun& run : runs_.holes()) {
+    const Index last = run_at(run.first).last;
+    if (!holes.empty() && holes.back().last.next() == run.first) {
+      holes.back().last = last;
     } else {
-      holes.push_back({runs_[i].first, end_of(i)});
+      holes.push_back({run.first, last});
     }
   }
   return holes;
@@ -246,12 +201,11 @@ void GroupLogIndex::check_invariants() const {
   ASSERT(runs_.empty() == (compacted_ == last_));
   ASSERT(terms_.empty() == runs_.empty());
   if (!runs_.empty()) {
-    ASSERT(runs_.front().first == compacted_.next() && terms_.front().first == compacted_.next());
+    ASSERT(run_at(compacted_.next()).first == compacted_.next() &&
+           terms_.front().first == compacted_.next());
     ASSERT(runs_.back().first <= last_ && terms_.back().first <= last_);
   }
-  for (size_t i = 1; i < runs_.size(); ++i) {
-    ASSERT(runs_[i - 1].first < runs_[i].first);
-  }
+  runs_.check_invariants();
   for (size_t i = 1; i < terms_.size(); ++i) {
     ASSERT(terms_[i - 1].first < terms_[i].first);
   }

@@ -4,7 +4,7 @@
 //
 // A batch on disk consists of items, and one item can hold several consecutive entries. The index
 // has one element (an EntryRun) per item, not per entry. To locate a single entry, the reader
-// decodes its item. An idle group costs about 300 bytes.
+// decodes its item. An idle group costs about 350 bytes.
 //
 // Invariants (check_invariants() verifies them; the tests call it after each step):
 //   1. compacted <= last.
@@ -17,24 +17,20 @@
 #include <cstdint>
 #include <vector>
 
+#include "wal/run_list.h"
 #include "wal/wal.h"
 
 namespace quorate::wal {
 
-struct EntryRun {
-  static EntryRun with_unknown_term(Index first) { return {first, 0, 1, 0}; }
-
-  Index first;
-  uint64_t batch = 0;  // the number of the batch with these entries; 0 if they are lost (a hole)
-  uint32_t item = 0;   // the item's offset in the directory of the batch
-  uint32_t bytes = 0;  // disk space of its entries, including their headers
-  [[nodiscard]] bool is_hole() const { return batch == 0; }
-  [[nodiscard]] bool is_term_unknown() const { return is_hole() && item != 0; }
+// A run, and the index of its last entry.
+struct BoundedRun : EntryRun {
+  Index last;
 };
 
 class GroupLogIndex {
  public:
-  explicit GroupLogIndex(GroupId group) : group_(group) {}
+  explicit GroupLogIndex(GroupId group, uint32_t chunk_runs_max = RunList::kChunkRunsMax)
+      : group_(group), runs_(chunk_runs_max) {}
 
   // Records that the entries first..last are stored at the location `run`. All old entries from
   // `first` on are dropped. REQUIRES: compacted < first <= last() + 1.
@@ -57,15 +53,13 @@ class GroupLogIndex {
   [[nodiscard]] Index last() const { return last_; }
   [[nodiscard]] Term term_at(Index index) const;
   [[nodiscard]] Term last_term() const { return term_at(last_); }
-  [[nodiscard]] const std::vector<EntryRun>& runs() const { return runs_; }
-  // Returns the position in runs() of the range that contains this entry. REQUIRES: compacted <
-  // index <= last.
-  [[nodiscard]] size_t find_run(Index index) const;
-  [[nodiscard]] Index end_of(size_t run) const;
-  [[nodiscard]] bool is_hole_at(Index index) const { return runs_[find_run(index)].is_hole(); }
+  [[nodiscard]] const RunList& runs() const { return runs_; }
+  // Returns the run that contains this entry. REQUIRES: compacted < index <= last.
+  [[nodiscard]] BoundedRun run_at(Index index) const;
+  [[nodiscard]] bool is_hole_at(Index index) const { return run_at(index).is_hole(); }
   [[nodiscard]] std::vector<LogHole> holes() const;
   [[nodiscard]] std::vector<TermRun> terms() const;
-  [[nodiscard]] uint64_t bytes() const { return bytes_; }
+  [[nodiscard]] uint64_t bytes() const { return runs_.bytes(); }
   void check_invariants() const;
 
  private:
@@ -78,8 +72,7 @@ class GroupLogIndex {
   Index compacted_;
   Term compacted_term_;
   Index last_;
-  uint64_t bytes_ = 0;
-  std::vector<EntryRun> runs_;
+  RunList runs_;
   std::vector<TermRun> terms_;
 };
 

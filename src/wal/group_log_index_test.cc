@@ -23,9 +23,20 @@ void expect_same(const GroupLogIndex& log, const Expected& expected) {
   ASSERT_EQ(log.last().value(), expected.last);
   for (uint64_t i = expected.compacted + 1; i <= expected.last; ++i) {
     const auto& [batch, term] = expected.entries.at(i);
-    ASSERT_EQ(log.runs()[log.find_run(Index(i))].batch, batch) << "entry " << i;
+    ASSERT_EQ(log.run_at(Index(i)).batch, batch) << "entry " << i;
     ASSERT_EQ(log.term_at(Index(i)).value(), term) << "entry " << i;
   }
+  uint64_t oldest = RunList::kNoBatch;
+  Index first_of_oldest;
+  for (const auto& [index, entry] : expected.entries) {
+    if (entry.first != 0 && entry.first < oldest) {
+      oldest = entry.first;
+      first_of_oldest = Index(index);
+    }
+  }
+  ASSERT_EQ(log.runs().oldest_batch(), oldest);
+  ASSERT_EQ(log.runs().first_before(oldest + 1), first_of_oldest);
+  ASSERT_EQ(log.runs().bytes_after(log.compacted()), log.bytes());
   uint64_t holes = 0;
   for (const LogHole& hole : log.holes()) {
     holes += hole.last - hole.first + 1;
@@ -88,7 +99,7 @@ class Player {
 
   Prng prng_;
   uint64_t batch_ = 0;
-  GroupLogIndex log_{GroupId(1)};
+  GroupLogIndex log_{GroupId(1), /*chunk_runs_max=*/3};
   Expected expected_;
 };
 
@@ -115,6 +126,24 @@ TEST(group_log, the_byte_count_covers_only_the_remaining_entry_ranges) {
   EXPECT_EQ(log.bytes(), 40u);
   log.compact(Index(20), Term(1));
   EXPECT_EQ(log.bytes(), 0u);
+}
+
+// If each step took time in proportion to the log, this test would run for many minutes.
+TEST(group_log, a_million_runs_are_relocated_in_small_steps) {
+  constexpr uint64_t kRuns = 1'000'000;
+  constexpr uint64_t kStep = 50;
+  GroupLogIndex log(GroupId(1));
+  for (uint64_t i = 1; i <= kRuns; ++i) {
+    log.append(Index(i), Index(i), {Index(i), i, 0, 1});
+  }
+  for (uint64_t i = 1; i <= kRuns; i += kStep) {
+    ASSERT_EQ(log.runs().oldest_batch(), i);
+    ASSERT_EQ(log.runs().first_before(kRuns + 1), Index(i));
+    log.put(Index(i), Index(i + kStep - 1), {Index(i), kRuns + i, 0, kStep});
+  }
+  log.check_invariants();
+  EXPECT_EQ(log.runs().size(), kRuns / kStep);
+  EXPECT_EQ(log.runs().bytes_after(Index(kStep)), kRuns - kStep);
 }
 
 TEST(group_log, skipped_indexes_are_reported_as_missing_entries) {

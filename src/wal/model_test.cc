@@ -29,6 +29,7 @@ class ModelRun {
     log_.options.segment_bytes = uint64_t{2048} << prng_.below(4);
     log_.options.spare_segments = prng_.below(3);
     log_.options.rewrite_after_segments = 2 + prng_.below(4);
+    log_.options.fragments_max = 20 + prng_.below(400);
     log_.restart();
   }
 

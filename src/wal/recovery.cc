@@ -174,11 +174,11 @@ void LogReplayer::mark_uncommitted_lost(RebuiltGroup& group, Index last, Term te
 // same leader as the entry after the gap, so it must be the lost entry. An older term could match
 // an entry that was never committed.
 void LogReplayer::guess_unknown_terms(GroupLogIndex& log) {
-  const std::vector<EntryRun> runs = log.runs();
-  for (size_t i = runs.size(); i > 0; --i) {
-    const Index last = log.end_of(i - 1);
-    if (runs[i - 1].is_term_unknown() && last < log.last()) {
-      log.set_term(runs[i - 1].first, last, log.term_at(last.next()));
+  const std::vector<EntryRun> holes = log.runs().holes();
+  for (auto hole = holes.rbegin(); hole != holes.rend(); ++hole) {
+    const Index last = log.run_at(hole->first).last;
+    if (hole->is_term_unknown() && last < log.last()) {
+      log.set_term(hole->first, last, log.term_at(last.next()));
     }
   }
 }
@@ -188,7 +188,7 @@ void LogReplayer::guess_unknown_terms(GroupLogIndex& log) {
 // wrong, Raft would refuse for ever to replace that committed entry with the leader's. After the
 // truncation, the replica is suspect (may not vote) until a leader has brought it up to date.
 void LogReplayer::truncate_guessed_terms(RebuiltGroup& group) {
-  for (const EntryRun& run : group.log.runs()) {
+  for (const EntryRun& run : group.log.runs().holes()) {
     const Term guessed_term = group.log.term_at(run.first);
     const bool is_certain =
         guessed_term <= Term(1) || guessed_term == group.log.term_at(run.first.previous());

@@ -92,6 +92,24 @@ constexpr size_t kItemGuessBytes = 512;
 // disk reads about a megabyte in this time.
 constexpr Duration kReadTime = Duration::millis(2);
 
+// SegmentedWal::read() fetches this many bytes at once if the entries that it needs are at most
+// kReadAheadGapBytes apart. Copying such a gap is cheaper than another system call.
+constexpr size_t kReadAheadBytes = 64 * 1024;
+constexpr size_t kReadAheadGapBytes = 4 * 1024;
+
+// Beyond Options::fragments_max, the log may have one batch or run for this many bytes of live
+// entries. A run takes 24 bytes of memory, and a batch 12.
+constexpr uint64_t kLiveBytesPerFragment = 1024;
+// A flush relocates at most one entry for this many bytes of its own, so that its cost rises only
+// by a fraction. A batch with a single small entry is about as large.
+constexpr uint64_t kBytesPerRelocatedEntry = 256;
+// Even the smallest flush may relocate this many entries, which become one run.
+constexpr uint64_t kRelocatedEntriesMin = 128;
+
+Status unreadable_item() {
+  return {Code::kCorrupted, "the metadata of a log entry cannot be read"};
+}
+
 size_t item_size(std::string_view bytes) {
   return kItemPrefixBytes + (static_cast<uint8_t>(bytes[4]) |
                              static_cast<size_t>(static_cast<uint8_t>(bytes[5])) << 8);
@@ -100,13 +118,12 @@ size_t item_size(std::string_view bytes) {
 // Reads and decodes the item at file offset `at`, which lies in either copy of a batch's directory
 // (its list of items).
 Status read_item(env::File& file, uint64_t at, uint32_t seed, DirectoryItem& item) {
-  const Status error = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   std::string bytes(kItemGuessBytes, '\0');
   const auto read = [&] { return file.read(at, bytes); };
   auto bytes_read = read_with_retries(read);
   RETURN_IF_ERROR(bytes_read);
   if (*bytes_read < kItemPrefixBytes) {
-    return error;
+    return unreadable_item();
   }
   if (const size_t size = item_size(bytes); size > *bytes_read) {
     bytes.resize(size);
@@ -115,7 +132,7 @@ Status read_item(env::File& file, uint64_t at, uint32_t seed, DirectoryItem& ite
   }
   bytes.resize(std::min(*bytes_read, bytes.size()));
   if (decode_item(bytes, seed, item) == 0) {
-    return error;
+    return unreadable_item();
   }
   return Status::success();
 }
@@ -191,10 +208,7 @@ static Status rewrite_unsynced(Segment& segment, uint64_t durable) {
     if (layout.directory_bytes == 0) {
       continue;  // recovery could not read this batch
     }
-    BatchHeader header;
-    header.directory_bytes = layout.directory_bytes;
-    header.payload_bytes = layout.payload_bytes;
-    std::string bytes(header.total_bytes(), '\0');
+    std::string bytes(layout.total_bytes(), '\0');
     const Result<size_t> bytes_read = segment.file->read(layout.offset, bytes);
     RETURN_IF_ERROR(bytes_read);
     bytes.resize(*bytes_read);
@@ -521,20 +535,12 @@ uint64_t SegmentedWal::bytes_of(GroupId id) const {
   return group->log.bytes();
 }
 
-// Returns the approximate size of the group's entries up to `index`. That index is usually a
-// snapshot's and so near the end of the log. Subtracting the later entries from the total is
-// therefore faster than adding up the earlier ones.
 uint64_t SegmentedWal::bytes_through(GroupId id, Index index) const {
   const GroupEntry* group = find(id);
   if (group == nullptr) {
     return 0;
   }
-  uint64_t bytes = group->log.bytes();
-  const std::vector<EntryRun>& runs = group->log.runs();
-  for (auto run = runs.rbegin(); run != runs.rend() && run->first > index; ++run) {
-    bytes -= run->bytes;
-  }
-  return bytes;
+  return group->log.bytes() - group->log.runs().bytes_after(index);
 }
 
 Index SegmentedWal::compacted(GroupId id) const {
@@ -845,20 +851,23 @@ SegmentedWal::BatchAddress SegmentedWal::locate_batch(uint64_t batch) {
 
 Status SegmentedWal::load_item(const BatchAddress& address, const EntryRun& run,
                                DirectoryItem& item) {
-  const Status error = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   if (address.batch != nullptr) {
     if (address.batch->read_item(run.item, item) == 0) {
-      return error;
+      return unreadable_item();
     }
     return Status::success();
   }
   if (address.segment == nullptr) {
-    return error;
+    return unreadable_item();
   }
   env::File& file = *address.segment->file;
   const BatchLayout& layout =
       address.segment->batch_layouts[run.batch - address.segment->first_batch];
   const uint32_t seed = checksum_seed(log_id_, run.batch);
+  if (!address.bytes.empty() &&
+      decode_item(address.bytes.substr(kHeaderBytes + run.item), seed, item) != 0) {
+    return Status::success();
+  }
   const uint64_t first_copy = uint64_t{layout.offset} + kHeaderBytes + run.item;
   const uint64_t other_copy = first_copy + layout.directory_bytes + layout.payload_bytes;
   const Status first = read_item(file, first_copy, seed, item);
@@ -875,12 +884,15 @@ Status SegmentedWal::load_item(const BatchAddress& address, const EntryRun& run,
 // Reads payload bytes of a batch without verifying their checksums. May return fewer than `bytes`.
 Result<Buffer> SegmentedWal::load_payloads(const BatchAddress& address, uint64_t batch,
                                            uint32_t offset, uint32_t bytes) {
+  const BatchLayout& layout = address.segment->batch_layouts[batch - address.segment->first_batch];
+  const uint64_t at = kHeaderBytes + uint64_t{layout.directory_bytes} + offset;
+  if (at < address.bytes.size()) {
+    return Buffer::copy(address.bytes.substr(at, bytes));
+  }
   std::string out(bytes, '\0');
   if (bytes > 0) {
-    const BatchLayout& layout =
-        address.segment->batch_layouts[batch - address.segment->first_batch];
-    const uint64_t at = uint64_t{layout.offset} + kHeaderBytes + layout.directory_bytes + offset;
-    const auto bytes_read = read_with_retries([&] { return address.segment->file->read(at, out); });
+    const auto bytes_read =
+        read_with_retries([&] { return address.segment->file->read(layout.offset + at, out); });
     RETURN_IF_ERROR(bytes_read);
     out.resize(*bytes_read);
   }
@@ -925,23 +937,60 @@ Status SegmentedWal::load_records(const BatchAddress& address, uint64_t batch,
   return Status::success();
 }
 
-Status SegmentedWal::read_run(GroupEntry& group, std::pair<Index, Index> range, size_t& bytes_left,
-                              std::vector<Record>& out) {
-  const EntryRun run = group.log.runs()[group.log.find_run(range.first)];
+// Returns the bytes of the batch that holds `run`, or nothing if the batch must be read by itself.
+// Single small writes leave many small batches, and two reads for each would dominate a replay.
+std::string_view SegmentedWal::read_ahead(const GroupEntry& group, const BoundedRun& run,
+                                          const Segment& segment, LogRead& read) {
+  const BatchLayout& layout = segment.batch_layouts[run.batch - segment.first_batch];
+  const auto has_batch = [&] {
+    return read.ahead_segment == &segment && layout.offset >= read.ahead_offset &&
+           layout.offset + layout.total_bytes() <= read.ahead_offset + read.ahead.size();
+  };
+  const auto is_next_run_close = [&] {
+    const uint64_t next = group.log.run_at(run.last.next()).batch;
+    return next > run.batch && next < segment.first_batch + segment.batch_layouts.size() &&
+           segment.batch_layouts[next - segment.first_batch].offset <=
+               layout.offset + kReadAheadGapBytes;
+  };
+  if (!has_batch() && read.may_read_ahead && run.last < read.last && is_next_run_close()) {
+    read.ahead.resize(std::min<uint64_t>(kReadAheadBytes, segment.end - layout.offset));
+    const Result<size_t> bytes_read = segment.file->read(layout.offset, read.ahead);
+    // After an error, the separate reads find out which entries are affected, if any.
+    read.may_read_ahead = bytes_read.ok();
+    read.ahead.resize(bytes_read.ok() ? *bytes_read : 0);
+    read.ahead_segment = &segment;
+    read.ahead_offset = layout.offset;
+  }
+  if (!has_batch()) {
+    return {};
+  }
+  return std::string_view(read.ahead)
+      .substr(layout.offset - read.ahead_offset, layout.total_bytes());
+}
+
+// Reads the entries from `first` to the end of its run, as far as `read` wants them.
+Status SegmentedWal::read_run(GroupEntry& group, Index first, LogRead& read) {
+  const BoundedRun run = group.log.run_at(first);
   if (run.is_hole()) {
     return {Code::kCorrupted, "the entry is in a damaged part of the log"};
   }
-  const BatchAddress address = locate_batch(run.batch);
-  DirectoryItem item;
+  BatchAddress address = locate_batch(run.batch);
+  if (address.segment != nullptr) {
+    address.bytes = read_ahead(group, run, *address.segment, read);
+  }
+  DirectoryItem& item = read.item;
   Status status = load_item(address, run, item);
   if (!status.ok()) {
-    return mark_entry_lost(group, range.first, std::move(status));
+    return mark_entry_lost(group, first, std::move(status));
   }
-  ASSERT(item.group == group.log.group() && item.first <= range.first &&
-             range.first - item.first < item.records.size(),
+  ASSERT(item.group == group.log.group() && item.first <= first &&
+             first - item.first < item.records.size(),
          "the in-memory index points to an item that does not contain the entry");
-  const size_t begin = range.first - item.first;
-  const size_t end_max = std::min<size_t>(range.second - item.first + 1, item.records.size());
+  std::vector<Record>& out = read.records;
+  size_t& bytes_left = read.bytes_left;
+  const size_t begin = first - item.first;
+  const size_t end_max =
+      std::min<size_t>(std::min(run.last, read.last) - item.first + 1, item.records.size());
   size_t end = begin;
   while (end < end_max) {
     const bool is_first = out.empty() && end == begin;  // return at least one entry
@@ -992,23 +1041,21 @@ Result<std::vector<Record>> SegmentedWal::read(GroupId id, Index first, Index la
   if (first > last) {
     return Status{Code::kInvalidArgument, "the entry is beyond the end of the log"};
   }
-  std::vector<Record> records;
-  size_t bytes_left = bytes_max;
+  LogRead read{last, bytes_max};
   const Instant end = clock_.now() + kReadTime;
-  for (Index at = first; at <= last; at = first + records.size()) {
-    const Index run_end = group->log.end_of(group->log.find_run(at));
-    const Status status = read_run(*group, {at, std::min(last, run_end)}, bytes_left, records);
+  for (Index at = first; at <= last; at = first + read.records.size()) {
+    const Status status = read_run(*group, at, read);
     if (!status.ok()) {
-      if (records.empty()) {
+      if (read.records.empty()) {
         return status;
       }
       break;  // return the entries before the damage
     }
-    if (bytes_left == 0 || clock_.now() >= end) {
+    if (read.bytes_left == 0 || clock_.now() >= end) {
       break;
     }
   }
-  return records;
+  return std::move(read.records);
 }
 
 // ---- garbage collection -------------------------------------------------------------------------
@@ -1017,14 +1064,8 @@ Result<std::vector<Record>> SegmentedWal::read(GroupId id, Index first, Index la
 // segment is not freed. Data in a batch that has no segment yet is ignored here;
 // start_batch_write() pins the segment when it assigns one to the batch.
 void SegmentedWal::pin(GroupEntry& group) {
-  constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
-  uint64_t oldest_entry_batch = kNone;
-  for (const EntryRun& run : group.log.runs()) {
-    if (!run.is_hole()) {
-      oldest_entry_batch = std::min(oldest_entry_batch, run.batch);
-    }
-  }
-  uint64_t oldest_state_batch = group.state_batch == 0 ? kNone : group.state_batch;
+  const uint64_t oldest_entry_batch = group.log.runs().oldest_batch();
+  uint64_t oldest_state_batch = group.state_batch == 0 ? RunList::kNoBatch : group.state_batch;
   if (group.bounds_batch != 0) {
     oldest_state_batch = std::min(oldest_state_batch, group.bounds_batch);
   }
@@ -1072,14 +1113,19 @@ void SegmentedWal::unpin(GroupEntry& group) {
 // about kWalMaintenanceBytesMax per call. It runs just before that batch is written, so that the
 // copies need no flush of their own.
 void SegmentedWal::collect_garbage() {
-  uint64_t budget = limits::kWalMaintenanceBytesMax;
-  const Instant deadline = clock_.now() + kReadTime;
-  for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
+  if (window_segment_ != segments_.newest().number) {
+    plan_relocation();
+  }
+  MaintenanceBudget budget{
+      .bytes = limits::kWalMaintenanceBytesMax,
+      .entries = std::max(kRelocatedEntriesMin, open_->batch.bytes() / kBytesPerRelocatedEntry),
+      .deadline = clock_.now() + kReadTime};
+  for (size_t i = 0; i + 1 < segments_.size() && budget.bytes > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_segment_) {
       continue;  // already released; the file is freed once that decision is durable
     }
-    if (!collect_oldest(segment, deadline, budget)) {
+    if (!collect_oldest(segment, budget)) {
       return;
     }
     // Everything needed from this segment is now in the open batch or an earlier one, so the header
@@ -1088,31 +1134,41 @@ void SegmentedWal::collect_garbage() {
   }
 }
 
-// Returns the age, counted in segments, at which an entry is copied into the newest segment.
 // Copying keeps one lagging group from holding on to segments that other groups no longer need. But
 // if the segments are full of live entries, copying frees nothing and would never end. So the
-// result is at least twice the number of segments that all live entries would fill.
-uint64_t SegmentedWal::rewrite_window() {
-  if (window_segment_ != segments_.newest().number) {
-    window_segment_ = segments_.newest().number;
-    uint64_t needed = 0;
-    for (const auto& group : groups_) {
-      if (group != nullptr) {
-        needed += group->log.bytes();
-      }
+// window is at least twice the number of segments that all live entries would fill.
+//
+// A fragmented log is copied as a whole. The limit on its fragments grows with the live entries
+// too, so that each small write pays for copying at most kLiveBytesPerFragment.
+void SegmentedWal::plan_relocation() {
+  window_segment_ = segments_.newest().number;
+  uint64_t needed = 0;
+  uint64_t fragments = 0;
+  for (const auto& group : groups_) {
+    if (group != nullptr) {
+      needed += group->log.bytes();
+      fragments += group->log.runs().size();
     }
-    rewrite_window_ = std::max<uint64_t>(options_.rewrite_after_segments,
-                                         2 * needed / options_.segment_bytes + 2);
   }
-  return rewrite_window_;
+  for (size_t i = 0; i < segments_.size(); ++i) {
+    if (segments_.at(i).number >= oldest_segment_) {
+      fragments += segments_.at(i).batch_layouts.size();
+    }
+  }
+  if (fragments >= std::max(options_.fragments_max, needed / kLiveBytesPerFragment)) {
+    rewrite_window_ = 1;
+    return;
+  }
+  rewrite_window_ =
+      std::max<uint64_t>(options_.rewrite_after_segments, 2 * needed / options_.segment_bytes + 2);
 }
 
-// Copies what groups still need from `segment` into the open batch, as far as `budget` (in bytes)
-// and `deadline` allow. Returns true if no group needs the segment any more.
-bool SegmentedWal::collect_oldest(Segment& segment, Instant deadline, uint64_t& budget) {
-  const bool is_outside_window = segments_.newest().number - segment.number >= rewrite_window();
+// Copies what groups still need from `segment` into the open batch, as far as `budget` allows.
+// Returns true if no group needs the segment any more.
+bool SegmentedWal::collect_oldest(Segment& segment, MaintenanceBudget& budget) {
+  const bool is_outside_window = segments_.newest().number - segment.number >= rewrite_window_;
   while (segment.pinning_groups != nullptr) {
-    if (budget == 0 || (segment.pinned_by_entries > 0 && !is_outside_window)) {
+    if (budget.is_spent() || (segment.pinned_by_entries > 0 && !is_outside_window)) {
       return false;
     }
     GroupEntry& group = *segment.pinning_groups;
@@ -1120,7 +1176,7 @@ bool SegmentedWal::collect_oldest(Segment& segment, Instant deadline, uint64_t& 
     if (group.pinned_segment != segment.number) {
       // The group no longer needs this segment. Nothing was copied, but deduct a little from the
       // budget anyway, to limit the number of groups that one call visits.
-      budget -= std::min<uint64_t>(budget, 16);
+      budget.spend_bytes(16);
       continue;
     }
     if (group.is_pinned_by_entries) {
@@ -1130,7 +1186,7 @@ bool SegmentedWal::collect_oldest(Segment& segment, Instant deadline, uint64_t& 
         return false;
       }
       rewrite(group, segment, budget);
-      if (clock_.now() >= deadline) {
+      if (clock_.now() >= budget.deadline) {
         return false;
       }
       continue;
@@ -1138,7 +1194,7 @@ bool SegmentedWal::collect_oldest(Segment& segment, Instant deadline, uint64_t& 
     const uint64_t before = open_->batch.bytes();
     rewrite_group_state(group);
     const uint64_t now = open_->batch.bytes();
-    budget -= std::min(budget, now > before ? now - before : kItemFixedBytesMax);
+    budget.spend_bytes(now > before ? now - before : kItemFixedBytesMax);
     pin(group);
   }
   return true;
@@ -1148,22 +1204,22 @@ bool SegmentedWal::collect_oldest(Segment& segment, Instant deadline, uint64_t& 
 // entry that cannot be read is marked as lost (a hole), and then no longer keeps the segment in
 // use. If it cannot be marked, the group is stuck. REQUIRES: the segment has entries of the group.
 //
-// Consecutive runs are merged. Under a light load, a group has one run per entry, and so there may
-// be a million. Each put takes time in proportion to their number, here and again in recovery.
-void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, uint64_t& budget) {
-  const auto in_segment = [&segment](const EntryRun& run) {
-    return !run.is_hole() && run.batch >= segment.first_batch &&
-           run.batch < segment.first_batch + segment.batch_layouts.size();
-  };
-  const std::vector<EntryRun>& runs = group.log.runs();
-  const auto begin = std::ranges::find_if(runs, in_segment);
-  ASSERT(begin != runs.end() && budget > 0);
-  auto end = begin;
-  for (uint64_t bytes = 0; bytes < budget && end != runs.end() && in_segment(*end); ++end) {
-    bytes += end->bytes;
+// Consecutive runs are merged, because under a light load a group has one run per entry.
+void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, MaintenanceBudget& budget) {
+  const uint64_t end_batch = segment.first_batch + segment.batch_layouts.size();
+  const Index first = group.log.runs().first_before(end_batch);
+  ASSERT(!first.none() && !budget.is_spent());
+  const Index last_max = std::min(group.log.last(), first + (budget.entries - 1));
+  Index last = first.previous();
+  for (uint64_t bytes = 0; bytes < budget.bytes && last < last_max;) {
+    const BoundedRun run = group.log.run_at(last.next());
+    if (run.is_hole() || run.batch >= end_batch) {
+      break;
+    }
+    last = std::min(run.last, last_max);
+    bytes += run.bytes;
   }
-  const Index last = group.log.end_of(static_cast<size_t>(end - runs.begin()) - 1);
-  const Result<std::vector<Record>> records = read(group.log.group(), begin->first, last, budget);
+  const Result<std::vector<Record>> records = read(group.log.group(), first, last, budget.bytes);
   if (!records.ok()) {
     group.rewrite_failed = records.status().code() == Code::kUnavailable;
     return;
@@ -1174,7 +1230,8 @@ void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, uint64_t& 
     bytes += record.payload.size() + 2 * kItemRecordBytesMax;
   }
   stats_.rewritten_bytes += bytes;
-  budget -= std::min(budget, bytes);
+  budget.spend_bytes(bytes);
+  budget.entries -= records->size();
 }
 
 // ---- the batch that is being collected ----------------------------------------------------------

@@ -13,11 +13,13 @@
 //
 // If the oldest segment only holds the state of idle groups, that state is written again in the
 // next batches, a few groups at a time. An entry that is too many segments back is copied into the
-// newest segment. A segment is freed once a durable batch declares it unneeded.
+// newest segment, and so are all older entries if the log consists of too many small pieces. A
+// segment is freed once a durable batch declares it unneeded.
 //
 // Everything runs on the thread of the event loop.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <deque>
 #include <memory>
@@ -153,6 +155,28 @@ class SegmentedWal final : public Wal {
   struct BatchAddress {
     const Batch* batch = nullptr;  // set if the batch is still in memory
     Segment* segment = nullptr;    // otherwise the segment that holds it
+    std::string_view bytes;        // the whole batch, if it has been read ahead from that segment
+  };
+  // The progress of one call of read().
+  struct LogRead {
+    Index last;
+    size_t bytes_left = 0;
+    std::vector<Record> records = {};
+    DirectoryItem item = {};  // reused to avoid allocations
+    // The bytes that were read ahead: their segment, and their offset in it.
+    std::string ahead = {};
+    const Segment* ahead_segment = nullptr;
+    uint64_t ahead_offset = 0;
+    bool may_read_ahead = true;
+  };
+  // The work that garbage collection may still do in the current flush.
+  struct MaintenanceBudget {
+    uint64_t bytes;
+    uint64_t entries;
+    Instant deadline;
+
+    [[nodiscard]] bool is_spent() const { return bytes == 0 || entries == 0; }
+    void spend_bytes(uint64_t spent) { bytes -= std::min(bytes, spent); }
   };
 
   // Opening and appending.
@@ -192,19 +216,19 @@ class SegmentedWal final : public Wal {
   [[nodiscard]] Status load_records(const BatchAddress& address, uint64_t batch,
                                     const DirectoryItem& item, std::pair<size_t, size_t> range,
                                     std::vector<Record>& out);
-  [[nodiscard]] Status read_run(GroupEntry& group, std::pair<Index, Index> range,
-                                size_t& bytes_left, std::vector<Record>& out);
+  [[nodiscard]] std::string_view read_ahead(const GroupEntry& group, const BoundedRun& run,
+                                            const Segment& segment, LogRead& read);
+  [[nodiscard]] Status read_run(GroupEntry& group, Index first, LogRead& read);
   [[nodiscard]] Status mark_entry_lost(GroupEntry& group, Index index, Status status);
 
   // Garbage collection: tracks which groups need an old segment, and copies their data out of it.
   void pin(GroupEntry& group);
   void unpin(GroupEntry& group);
   void collect_garbage();
-  [[nodiscard]] bool collect_oldest(Segment& segment, Instant deadline, uint64_t& budget);
-  // Returns how many segments an entry may fall behind the newest segment. It is then copied
-  // forward, so that its old segment can be freed.
-  [[nodiscard]] uint64_t rewrite_window();
-  void rewrite(GroupEntry& group, const Segment& segment, uint64_t& budget);
+  [[nodiscard]] bool collect_oldest(Segment& segment, MaintenanceBudget& budget);
+  // Decides which segments are so old that their entries are copied forward to free them.
+  void plan_relocation();
+  void rewrite(GroupEntry& group, const Segment& segment, MaintenanceBudget& budget);
 
   env::Disk& disk_;
   env::Clock& clock_;
@@ -213,7 +237,7 @@ class SegmentedWal final : public Wal {
   uint64_t batch_bytes_max_;
   uint64_t log_id_ = 0;
   Segments segments_;
-  uint64_t rewrite_window_ = 0;
+  uint64_t rewrite_window_ = 0;  // an entry is copied forward if it is this many segments back
   uint32_t window_segment_ = 0;  // the newest segment when rewrite_window_ was computed
   std::vector<std::unique_ptr<GroupEntry>> groups_;  // indexed by group id
 

@@ -34,6 +34,7 @@
 
 #include "env/disk.h"
 #include "env/timer.h"
+#include "wal/format.h"
 #include "wal/wal.h"
 
 namespace quorate::wal {
@@ -46,6 +47,10 @@ struct BatchLayout {
   uint32_t offset = 0;
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
+
+  [[nodiscard]] uint64_t total_bytes() const {
+    return 2 * (kHeaderBytes + uint64_t{directory_bytes}) + payload_bytes;
+  }
 };
 
 struct Segment {

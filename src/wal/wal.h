@@ -90,6 +90,10 @@ struct Options {
   // An entry that is at least this many segments old is copied into the newest segment, so that the
   // old segment can be freed.
   size_t rewrite_after_segments = 8;
+  // Each batch, and each append of a group within a batch, costs memory and time in recovery,
+  // however small it is. If the log has this many of them, or more in proportion to the size of its
+  // entries, the entries of all older segments are copied too, which merges them.
+  uint64_t fragments_max = 500'000;
   // Must return true if no other node has the group's entries. After a read error, the log normally
   // marks entries as lost, so that they are fetched from a peer. If there is no peer, it leaves
   // them unmarked, because a later read may still succeed. During recovery, `found` describes the

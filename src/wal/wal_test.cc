@@ -182,7 +182,7 @@ TEST(wal, reads_stop_at_the_byte_limit_but_give_one_entry_at_least) {
 TEST(wal, a_read_from_a_slow_disk_returns_early_with_fewer_entries) {
   LogFixture log;
   for (uint64_t i = 1; i <= 20; ++i) {
-    log.append(1, i, {"word"});
+    log.append(1, i, {std::string(5'000, 'x')});  // too large to be read together
     ASSERT_TRUE(log.flush().ok());
   }
   log.disk.on_read = [&log] { log.loop.stand_still(Duration::millis(1)); };
@@ -327,6 +327,39 @@ TEST(wal, relocation_merges_the_entries_of_many_batches) {
   EXPECT_EQ(log.contents(2), before);
   EXPECT_LT(reads, LaggingGroups::kEntries / 4);
   EXPECT_EQ(log.group(2)->terms.back().term, Term(5));
+}
+
+TEST(wal, the_entries_of_many_small_batches_take_few_reads) {
+  LaggingGroups log;
+  uint64_t reads = 0;
+  log.disk.on_read = [&reads] { ++reads; };
+  const auto records = log.wal->read(GroupId(2), Index(1), Index(LaggingGroups::kEntries), 1 << 20);
+  ASSERT_EQ(records->size(), LaggingGroups::kEntries);
+  EXPECT_EQ(records->back().payload.view(), std::to_string(LaggingGroups::kEntries));
+  EXPECT_LT(reads, 10u);
+}
+
+TEST(wal, a_log_of_small_writes_is_merged_even_if_it_is_never_compacted) {
+  constexpr uint64_t kEntries = 3'000;
+  LogFixture log;
+  log.options.fragments_max = 600;
+  log.restart();
+  std::string expected;
+  for (uint64_t i = 1; i <= kEntries; ++i) {
+    log.append(1, i, {"x"});
+    ASSERT_TRUE(log.flush().ok());
+    expected += (i == 1 ? "" : " ") + std::to_string(i) + ":x";
+  }
+  size_t batches = 0;
+  for (const auto& [path, node] : log.disk.names()) {
+    if (path.find("/segment-") != std::string::npos) {
+      batches += batches_of(log.disk, path).size();
+    }
+  }
+  EXPECT_LT(batches, 2 * log.options.fragments_max);
+  EXPECT_LT(log.wal->stats().rewritten_bytes, kEntries * 1024);
+  log.restart();
+  EXPECT_EQ(log.contents(1), expected);
 }
 
 TEST(wal, relocation_from_a_slow_disk_delays_each_flush_only_briefly) {

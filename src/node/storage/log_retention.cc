@@ -53,7 +53,7 @@ void LogRetention::compact_unneeded(GroupId group) {
 
 void LogRetention::compact_oldest(GroupId group) {
   RetainedLog& retained = groups_.at(group);
-  // Each compaction takes time in proportion to the rest of the log, so skip what nobody needs.
+  // One compaction is enough for all points that nobody needs.
   while (retained.compaction_points.size() > 1 &&
          !is_needed(group, retained.compaction_points[1].index)) {
     retained.compaction_points.pop_front();
