@@ -277,7 +277,7 @@ Instant Group::next_tick(Instant now) const {
 bool Group::wants_ticks() const {
   return !raft().is_quiet() || pending() != 0 || (is_leader() && expiry_.has_next_expiry()) ||
          gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
-         storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction();
+         taker_.is_queued() || storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction();
 }
 
 bool Group::wants_compaction() const {

@@ -27,6 +27,13 @@ constexpr Duration kReplayTime = Duration::millis(500);
 constexpr Duration kSharedReplayTime = Duration::seconds(7);
 constexpr uint64_t kRestoredPerMilli = 200'000;
 
+// Single small writes hardly make the log larger, but each is an entry to replay. A group may have
+// one entry for this many bytes of state. Replaying them then takes less time than restoring the
+// snapshot, and writing the snapshot less than the syncs of those entries did.
+constexpr uint64_t kStateBytesPerEntry = 2 * 1024;
+// The time that a restart needs to find an entry and read it, in addition to applying it.
+constexpr Duration kEntryReadTime = Duration::micros(2);
+
 // Each step of a snapshot waits for the disk and for a turn of the event loop, and on a busy node
 // these waits dominate. So an awaited snapshot encodes several pieces in a step, within these
 // limits.
@@ -63,6 +70,7 @@ SnapshotTaker::~SnapshotTaker() {
 void SnapshotTaker::tick(Instant now) {
   compact_log();
   check_backlog();
+  is_queued_ = false;
   if (is_busy() || state_.is_rebuilding() || state_.is_halted() ||
       state_.applied() < log_.commit()) {
     return;
@@ -75,20 +83,27 @@ void SnapshotTaker::tick(Instant now) {
     return;
   }
   const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
-  if (bytes < context_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
+  const uint64_t entries = state_.applied().next() - log_.raft().first_index();
+  const Duration replay_time =
+      state_.replay_time() + kEntryReadTime * static_cast<int64_t>(entries);
+  if (bytes < context_.options.snapshot_log_bytes &&
+      entries < context_.options.snapshot_log_entries && replay_time < kReplayTime) {
     set_excess_replay_time(Duration());
     return;  // the common case; returning here avoids touching the state machine's memory
   }
   const uint64_t machine_bytes = state_bytes();
   const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
                        bytes >= machine_bytes / 100 * context_.options.snapshot_machine_percent;
+  const bool has_many_entries = entries >= std::max(context_.options.snapshot_log_entries,
+                                                    machine_bytes / kStateBytesPerEntry);
   const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
-  const Duration excess = state_.replay_time() - kReplayTime - Duration::millis(restore_millis);
+  const Duration excess = replay_time - kReplayTime - Duration::millis(restore_millis);
   set_excess_replay_time(std::max(excess, Duration()));
   const bool is_slow = excess >= Duration() && context_.excess_replay_time >= kSharedReplayTime;
   // Take no new snapshot while a lagging follower keeps the log from being compacted up to the
   // previous snapshot: a new snapshot would free nothing.
-  if (!pending_compaction_.has_value() && (is_long || is_slow)) {
+  if (!pending_compaction_.has_value() && (is_long || has_many_entries || is_slow)) {
+    is_queued_ = storage_.is_snapshotting();
     start();
   }
 }

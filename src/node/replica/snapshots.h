@@ -61,6 +61,8 @@ class SnapshotTaker : private SnapshotJob {
   // True if snapshots cannot keep up: the group's log has grown to twice the size that triggers a
   // snapshot. Writes are then throttled (SnapshotWriteThrottle).
   [[nodiscard]] bool is_behind() const { return is_behind_; }
+  // True if a snapshot is due, but must wait for that of another group.
+  [[nodiscard]] bool is_queued() const { return is_queued_; }
   // Aborts the snapshot in progress, because the state machine is about to be replaced.
   void abort() { stop(); }
   // Compacts the log if possible, and starts a snapshot if one is due.
@@ -85,6 +87,7 @@ class SnapshotTaker : private SnapshotJob {
   Instant hole_seen_at_ = Instant::never();  // when an applied entry was found unreadable
   bool is_requested_ = false;
   bool is_behind_ = false;
+  bool is_queued_ = false;
   Duration excess_replay_time_;  // this group's part of Context::excess_replay_time
   SnapshotSender& sender_;
   raft::SnapshotMeta meta_;

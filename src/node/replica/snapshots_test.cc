@@ -40,6 +40,41 @@ TEST_F(LoadedNode, a_group_with_steady_writes_takes_snapshots) {
   EXPECT_GT(node_->counters().snapshots_taken, 2u);
 }
 
+TEST_F(LoadedNode, many_small_entries_cause_a_snapshot_in_proportion_to_the_state) {
+  options_.snapshot_log_bytes = 64 * 1024 * 1024;
+  options_.snapshot_log_entries = 300;
+  start_and_lead();
+  const auto snapshots_after_writes = [this](int count) {
+    for (; count > 0; --count) {
+      kv_->write(kv::Put{.key = "key", .value = "v"}, {}, [](auto&&...) {});
+      world_.run_until(world_.now() + Duration::millis(10));
+    }
+    return node_->counters().snapshots_taken;
+  };
+  EXPECT_EQ(snapshots_after_writes(1'000), 3u);
+  EXPECT_TRUE(put("large", std::string(4 * 1024 * 1024, 'v')).ok());
+  EXPECT_EQ(snapshots_after_writes(1'000), 3u);
+}
+
+TEST_F(LoadedNode, idle_groups_that_start_with_many_small_entries_all_take_a_snapshot) {
+  options_.groups = 3;
+  options_.snapshot_log_bytes = 64 * 1024 * 1024;
+  options_.raft.quiet_after = Duration::millis(50);
+  start_and_lead();
+  for (int key = 0; key < 600; ++key) {
+    kv_->write(kv::Put{.key = std::to_string(key), .value = "v"}, {}, [](auto&&...) {});
+    world_.run_until(world_.now() + Duration::millis(10));
+  }
+  stop();
+  options_.snapshot_log_entries = 100;
+  image_.set_parameters({.write_min = Duration::millis(200), .write_max = Duration::millis(200)});
+  ASSERT_TRUE(start().ok());
+  run_for(Duration::seconds(20));
+  for (uint32_t id = 1; id <= options_.groups; ++id) {
+    EXPECT_GT(node_->storage().wal().compacted(GroupId(id)), Index(100)) << id;
+  }
+}
+
 TEST_F(LoadedNode, the_groups_of_a_node_share_one_limit_on_replay_time) {
   options_.groups = 2;
   start_and_lead();

@@ -123,6 +123,9 @@ struct Options {
   // A group takes a snapshot only once its log has reached this percentage of its state's size. The
   // simulator sets 0, to take frequent snapshots.
   uint64_t snapshot_machine_percent = 100;
+  // A group also takes a snapshot if its log has this many entries, or more in proportion to a
+  // large state.
+  uint64_t snapshot_log_entries = 100'000;
   // If true, the log is not compacted until LogRetention::set_readers() has said which entries the
   // backups and archivers still need.
   bool awaits_log_readers = false;
