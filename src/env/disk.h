@@ -15,6 +15,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -51,6 +52,9 @@ class File {
   // as they are until `done` has run.
   virtual void write(uint64_t offset, std::vector<std::string_view> pieces, SyncMode sync,
                      WriteDone done) = 0;
+  // Returns how long the disk took for the sync of the last completed write(). The callback may run
+  // much later if the event loop is busy. Returns nothing if the file does not measure this time.
+  [[nodiscard]] virtual std::optional<Duration> last_sync_time() const { return std::nullopt; }
   // write_zeros() preallocates a part of the file by writing zeros, so that later writes need not
   // allocate blocks. It has low priority and is not ordered with other writes. `offset` must be a
   // multiple of kBlockBytes, and `bytes` at most kZeroBytesMax.

@@ -199,6 +199,7 @@ bool Node::send_and_flush() {
   send_queued();
   if (!flushes_.is_in_progress() && (wal.dirty() || flushes_.has_waiters())) {
     flushes_.begin(context_.now);
+    synced_before_ = wal.stats().sync_time;
     wal.flush(lifetime_.guard([this, has_groups = !bootstrapper_.is_pending()](
                                   const Status& status) { on_flushed(status, has_groups); }));
   }
@@ -214,7 +215,10 @@ void Node::send_queued() {
 // initial groups when the flush began, so that the flush has made them durable.
 void Node::on_flushed(const Status& status, bool has_groups) {
   context_.now = context_.clock.now();
-  flush_latencies_.add(flushes_.age(context_.now), context_.now);
+  const Duration took = flushes_.age(context_.now);
+  flush_latencies_.add(took, context_.now);
+  sync_latencies_.add(std::min(took, storage_.wal().stats().sync_time - synced_before_),
+                      context_.now);
   if (!status.ok()) {
     ++context_.counters.flush_failures;
     storage_.fail(status);
@@ -353,6 +357,7 @@ void Node::send_heartbeats() {
   }
   check_clock_skew();
   peers_.own_report().flush_time = flush_latencies_.median(context_.now);
+  peers_.own_report().sync_time = sync_latencies_.median(context_.now);
   peers_.own_report().is_behind = replicas_.is_any_behind();
   peers_.own_report().write_rate_max = storage_.snapshot_throttle().write_rate_max(context_.now);
   peers_.send_heartbeats(bootstrapper_.encode_stage(), bootstrapper_.has_seen_election());

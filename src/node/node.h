@@ -213,6 +213,8 @@ class Node final : public state::Proposer,
   Ticker ticker_;
   FlushWaitQueue flushes_;
   FlushLatencies flush_latencies_;
+  FlushLatencies sync_latencies_;  // the disk's part of flush_latencies_
+  Duration synced_before_;         // wal::Stats::sync_time when the last flush began
   ApplyListeners listeners_;
   TurnScheduler scheduler_;
   RequestDispatcher dispatcher_;

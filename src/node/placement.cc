@@ -391,10 +391,11 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
     ++at;
     balance_cursor_ = id;
     // Do not transfer leadership to a node that is receiving snapshots, or would be a worse leader.
+    // A busy node would serve the group no better, and might soon lose it again.
     meta::Group target = *desired;
     target.preferred = preferred_leader(map, *desired, node_.id());
     const HeartbeatReport report = node_.peers().report_of(target.preferred);
-    if (nodes_awaiting_replicas_.contains(target.preferred) ||
+    if (nodes_awaiting_replicas_.contains(target.preferred) || report.is_busy() ||
         !report.can_take_over_from(node_.peers().report_of(node_.id()))) {
       continue;
     }

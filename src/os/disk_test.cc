@@ -550,6 +550,23 @@ TEST_P(DiskTest, every_sync_and_no_other_operation_reports_its_latency) {
   EXPECT_LT(disk_->counters().sync_latency.max(), 60'000'000'000u);
 }
 
+TEST_P(DiskTest, the_time_of_a_sync_excludes_the_wait_for_a_busy_loop) {
+  if (GetParam() == EngineKind::kPlain) {
+    GTEST_SKIP() << "its callbacks run right after the sync";
+  }
+  const std::unique_ptr<env::File> file = open_file("log");
+  bool done = false;
+  file->write(0, {"bytes"}, SyncMode::kData, [&](Status) { done = true; });
+  const Instant began = loop_.clock().now();
+  loop_.turn();
+  // The loop is away for much longer than this machine takes for another sync of the file.
+  ASSERT_TRUE(file->sync_blocking().ok());
+  const Duration away = (loop_.clock().now() - began) * 2 + Duration::millis(100);
+  std::this_thread::sleep_for(std::chrono::microseconds(away.micros()));
+  turn_until([&] { return done; });
+  EXPECT_LT(file->last_sync_time(), away);
+}
+
 // The response may depend on the receivers' work too, so their frames must not wait for the disk.
 TEST_P(DiskTest, disk_writes_overlap_with_the_send_phase_of_the_loop) {
   if (GetParam() == EngineKind::kPlain) {

@@ -154,7 +154,8 @@ class BlockingIoEngine final : public IoEngine {
         const Instant started_at = loop_.clock().now();
         int error = 0;
         loop_.run_unlocked([&] { error = ::fdatasync(file->descriptor) == 0 ? 0 : errno; });
-        counters_.sync_latency.record(loop_.clock().now() - started_at);
+        file->sync_duration = loop_.clock().now() - started_at;
+        counters_.sync_latency.record(file->sync_duration);
         if (error == 0) {
           file->finish_sync(Status());
         } else {

@@ -23,6 +23,7 @@
 #include <cstdlib>
 #include <memory>
 #include <mutex>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -166,6 +167,8 @@ struct FileState {
   bool is_small_batch =
       false;  // the running batch is small, so its sync time is reported to InlineSyncPolicy
   Instant sync_started_at;
+  Instant sync_seen_at;    // the last time when the sync was known to be unfinished
+  Duration sync_duration;  // see env::File::last_sync_time()
 };
 
 class IoEngine {
@@ -177,7 +180,7 @@ class IoEngine {
     uint64_t syncs_in_loop = 0;  // syncs that blocked the loop
     uint64_t direct_writes = 0;  // syncs that were direct writes
     uint64_t failures = 0;
-    Histogram sync_latency;  // sync latency as seen by the loop
+    Histogram sync_latency;  // see env::File::last_sync_time()
   };
 
   virtual ~IoEngine() = default;
@@ -256,6 +259,9 @@ class File final : public env::File {
   [[nodiscard]] Result<size_t> read(uint64_t offset, std::span<char> out) override;
   void write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
              WriteDone done) override;
+  [[nodiscard]] std::optional<Duration> last_sync_time() const override {
+    return state_->sync_duration;
+  }
   // These run on the background thread (BackgroundThread), with direct I/O if the file system
   // supports it.
   void write_zeros(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone done) override;

@@ -10,6 +10,9 @@
 //
 // A sync that is expected to be short is a blocking system call (see InlineSyncPolicy).
 // docs/decisions/disk.md has the measurements.
+//
+// A completion has no timestamp, and on a busy loop its event waits behind those of the sockets. So
+// a timer also polls for completions, and a sync is timed only until it was last seen unfinished.
 #include <fcntl.h>
 #include <liburing.h>
 #include <sys/eventfd.h>
@@ -35,6 +38,9 @@ namespace asio = boost::asio;
 // The size of the ring. Each file that is being written has at most one sync in flight, and there
 // are only a handful of such files.
 constexpr unsigned kRingEntries = 64;
+// The interval at which the engine polls for completions while a sync is in flight. It is also the
+// most that a busy loop can add to the measured time of a sync.
+constexpr Duration kPollInterval = Duration::millis(5);
 
 // Makes the file's current batch of writes durable with a blocking system call, without io_uring.
 // As in an io_uring completion, the result is a negative errno on failure.
@@ -94,6 +100,8 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
   // Runs the callbacks of all finished batches, and schedules writes that were queued meanwhile.
   void run_callbacks();
   void await_completions();
+  void arm_poll_timer();
+  void poll_completions();
   void wait_for_writes();
 
   Loop& loop_;
@@ -106,6 +114,7 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
   bool closed_ = false;
   bool deferred_ = false;
   bool unsubmitted_ = false;
+  env::TimerId poll_timer_ = env::TimerId::kNone;
   Files scheduled_;
   Files in_flight_;
   Files finished_;
@@ -143,6 +152,32 @@ void UringEngine::await_completions() {
       });
 }
 
+// The timer is not cancelled when a sync ends, so that fast syncs share one.
+void UringEngine::arm_poll_timer() {
+  if (poll_timer_ != env::TimerId::kNone || in_flight_.empty()) {
+    return;
+  }
+  poll_timer_ = loop_.start(loop_.clock().now() + kPollInterval, [this] {
+    poll_timer_ = env::TimerId::kNone;
+    poll_completions();
+  });
+}
+
+void UringEngine::poll_completions() {
+  if (in_flight_.empty()) {
+    return;
+  }
+  const Instant now = loop_.clock().now();
+  if (eventfd_t count = 0; ::eventfd_read(completions_.native_handle(), &count) == 0) {
+    reap_completions();
+  }
+  for (const std::shared_ptr<FileState>& file : in_flight_) {
+    file->sync_seen_at = now;
+  }
+  arm_poll_timer();
+  run_callbacks();
+}
+
 void UringEngine::defer_run() {
   if (std::exchange(deferred_, true)) {
     return;
@@ -163,6 +198,7 @@ void UringEngine::run() {
     start(file, files.size() == 1 && in_flight_.empty());
   }
   submit();
+  arm_poll_timer();
   run_callbacks();
 }
 
@@ -178,7 +214,7 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool is_only_fil
     return;
   }
   ++counters_.syncs;
-  file->sync_started_at = loop_.clock().now();
+  file->sync_started_at = file->sync_seen_at = loop_.clock().now();
   file->is_small_batch = InlineSyncPolicy::is_small_batch(bytes);
   // A short sync is cheaper as a blocking call than through the ring (see InlineSyncPolicy). But do
   // not block while network messages wait to be sent, because the sync would delay them.
@@ -207,6 +243,7 @@ void UringEngine::sync_inline(const std::shared_ptr<FileState>& file) {
   ++counters_.syncs_in_loop;
   int result = 0;
   loop_.run_unlocked([&] { result = sync_blocking(*file); });
+  file->sync_seen_at = loop_.clock().now();
   complete(*file, result);
   finished_.push_back(file);
 }
@@ -271,10 +308,11 @@ void UringEngine::complete(FileState& file, int result) {
   if (result == -EINTR || result == -EAGAIN) {
     result = sync_blocking(file);
   }
-  const Duration elapsed = loop_.clock().now() - file.sync_started_at;
-  counters_.sync_latency.record(elapsed);
+  const Instant ended = std::min(loop_.clock().now(), file.sync_seen_at + kPollInterval);
+  file.sync_duration = ended - file.sync_started_at;
+  counters_.sync_latency.record(file.sync_duration);
   if (file.is_small_batch) {
-    inline_sync_policy_.record_sync_time(elapsed);
+    inline_sync_policy_.record_sync_time(file.sync_duration);
   }
   if (file.is_direct_write) {
     file.finish_sync(file.finish_direct_write(result));
@@ -325,6 +363,7 @@ void UringEngine::close() {
   if (std::exchange(closed_, true)) {
     return;
   }
+  loop_.cancel(poll_timer_);
   scheduled_.clear();
   wait_for_writes();
   in_flight_.clear();

@@ -753,6 +753,9 @@ void SegmentedWal::on_written(Status status, bool synced) {
   if (synced) {
     durable_batch_ = written_batch_;
     durable_oldest_ = written_oldest_;
+    const Duration took =
+        segments_.newest().file->last_sync_time().value_or(clock_.now() - last_write_);
+    stats_.sync_time = stats_.sync_time + took;
     segments_.free_before(freeable_before_);
     ++stats_.syncs;
   }

@@ -112,6 +112,8 @@ struct Stats {
   uint64_t bytes = 0;
   uint64_t segments = 0;
   uint64_t rewritten_bytes = 0;
+  // The total time that the disk took for the asynchronous syncs (env::File::last_sync_time()).
+  Duration sync_time;
 };
 
 class Wal {

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Overload of the CPU or the network must only increase latency, and not cause failures."""
+import contextlib
+import os
 import re
 import selectors
 import socket
@@ -25,12 +27,12 @@ GREAT_CLIENTS = 32
 GREAT_SECONDS = 10
 
 
-def changes_of_leaders(cluster):
+def changes_of_leaders(cluster, metric="leader_changes"):
     """Returns the leader changes that the nodes have observed."""
     total = 0
     for node in cluster.nodes.values():
         page = node.client(30).get("/metrics").body.decode()
-        total += int(re.search(r"^quorate_node_leader_changes_total (\d+)", page, re.M)[1])
+        total += int(re.search(rf"^quorate_node_{metric}_total (\d+)", page, re.M)[1])
     return total
 
 
@@ -141,6 +143,41 @@ def test_a_hundred_thousand_commands_at_once_block_no_leader_or_client(scaled_cl
             return
         attempts.append((changes, late))
     pytest.fail(f"{attempts}")
+
+
+def flood(nodes, seconds):
+    """Keeps the send buffers of 300 connections full, and returns the responses per second."""
+    requests = b"".join(command("SET", f"key{number}", "x" * 200) for number in range(1_000))
+    links = {socket.create_connection(("127.0.0.1", node.resp), 30): memoryview(requests)
+             for node in nodes for _ in range(300 // len(nodes))}
+    responses, end = 0, time.monotonic() + seconds
+    with contextlib.ExitStack() as stack:
+        for link in links:
+            stack.enter_context(link).setblocking(False)
+        while time.monotonic() < end:
+            for link, unsent in links.items():
+                with contextlib.suppress(ConnectionError, BlockingIOError):
+                    links[link] = unsent[link.send(unsent):] or memoryview(requests)
+                with contextlib.suppress(ConnectionError, BlockingIOError):
+                    responses += link.recv(1 << 20).count(b"+OK")
+            time.sleep(0.02)
+    return responses / seconds
+
+
+@pytest.mark.soak
+@pytest.mark.unsanitized
+def test_overload_is_not_blamed_on_the_disk_and_moves_no_leaders(directory, keep):
+    """Three nodes share one core, and get as many writes as they will read."""
+    with Cluster(directory, settings={"consensus.preset": "production"}) as cluster:
+        for node in cluster.nodes.values():
+            node.wrapper = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]
+        before = changes_of_leaders(cluster.start().wait_settled())
+        rate = flood(cluster.running(), 60)
+        changes = changes_of_leaders(cluster) - before
+        blamed = changes_of_leaders(cluster, "slow_disk_transfers")
+        print(f"{rate:.0f} writes a second; leader changes: {changes}; for a slow disk: {blamed}")
+        assert changes <= 3 and blamed == 0
+        keep(cluster)
 
 
 @pytest.fixture

@@ -12,6 +12,10 @@ namespace {
 constexpr Duration kStrangersPause = Duration::seconds(1);
 constexpr Duration kPartnerLasts = Duration::seconds(3);
 
+uint32_t micros_of(Duration time) {
+  return static_cast<uint32_t>(std::min<int64_t>(time.micros(), INT32_MAX));
+}
+
 }  // namespace
 
 bool Peers::add(NodeId peer) {
@@ -71,8 +75,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
     liveness_.write_heartbeat(out);
     context_.clock.write_reading(out);
     Writer writer(out);
-    writer.u32(
-        static_cast<uint32_t>(std::min<int64_t>(own_report_.flush_time.micros(), INT32_MAX)));
+    writer.u32(micros_of(own_report_.flush_time));
     writer.boolean(own_report_.is_behind);
     writer.boolean(own_report_.is_short_of_disk);
     writer.varint(own_report_.write_rate_max);
@@ -80,6 +83,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
     writer.boolean(own_report_.memory.has_reserve);
     writer.u8(static_cast<uint8_t>(own_report_.timestamp_skew));
     writer.varint(own_report_.live_peers);
+    writer.u32(micros_of(own_report_.sync_time));
   });
   const bool is_frequent = is_active_peer(peer, has_seen_election);
   if (is_frequent) {
@@ -119,7 +123,7 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   Reader reader(heartbeat);
   (void)reader.raw(rpc::LivenessTracker::kHeartbeatBytes + ClusterClock::kReadingBytes);
   HeartbeatReport report;
-  report.flush_time = Duration::micros(reader.u32());
+  report.flush_time = report.sync_time = Duration::micros(reader.u32());
   report.is_behind = reader.boolean();
   report.is_short_of_disk = reader.boolean();
   if (reader.remaining() > 0) {
@@ -131,6 +135,9 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   }
   if (reader.remaining() > 0) {
     report.live_peers = reader.varint();
+  }
+  if (reader.remaining() > 0) {
+    report.sync_time = Duration::micros(reader.u32());
   }
   if (reader.ok()) {
     reports_[from] = report;

@@ -91,6 +91,8 @@ class PeerOutboxes {
 
 // A node reports these facts about itself in each heartbeat.
 struct HeartbeatReport {
+  static constexpr Duration kNoticeable = Duration::millis(10);  // as a delay of each write
+
   struct MemoryPressure {
     uint64_t low_memory_services = 0;  // one bit for each service that lacks the memory to grow
     bool has_reserve = true;           // see Proposer::has_memory_reserve()
@@ -102,8 +104,11 @@ struct HeartbeatReport {
     kUnknown = 2,  // the node has just started
   };
 
-  Duration flush_time;     // the median duration of recent WAL flushes; zero if unknown
-  bool is_behind = false;  // a replica is still replaying its log, or is halted
+  // The median duration of recent WAL flushes, until the event loop noticed their end; zero if
+  // unknown.
+  Duration flush_time;
+  Duration sync_time = {};  // the median of the time that the disk took for them
+  bool is_behind = false;   // a replica is still replaying its log, or is halted
   bool is_short_of_disk = false;
   // The bytes per second that each group may log while this node's snapshots cannot keep up
   // (SnapshotWriteThrottle). Zero if there is no limit.
@@ -120,12 +125,14 @@ struct HeartbeatReport {
   [[nodiscard]] bool can_take_over_from(const HeartbeatReport& leader) const {
     return !is_behind && !is_slower_than(leader, 2) && !reaches_fewer_than(leader);
   }
-  // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
+  // True if this node's disk delays writes noticeably, and the other node completes its flushes
+  // `factor` times faster. A busy event loop can only make this less likely, on either node.
   [[nodiscard]] bool is_slower_than(const HeartbeatReport& other, int64_t factor) const {
-    constexpr Duration kNoticeable = Duration::millis(10);
     return other.flush_time > Duration() &&
-           flush_time >= std::max(other.flush_time, kNoticeable) * factor;
+           sync_time >= std::max(other.flush_time, kNoticeable) * factor;
   }
+  // True if this node's event loop delays writes noticeably.
+  [[nodiscard]] bool is_busy() const { return flush_time - sync_time >= kNoticeable; }
 };
 
 class Peers {

@@ -88,6 +88,19 @@ TEST_F(PeersTest, a_write_rate_limit_requested_by_a_voter_applies_only_while_it_
   EXPECT_EQ(peers_.write_rate_max(members), 0u);
 }
 
+TEST(heartbeat_report, a_busy_loop_is_not_mistaken_for_a_slow_disk) {
+  const auto report = [](int64_t flush_millis, int64_t sync_millis) {
+    return HeartbeatReport{Duration::millis(flush_millis), Duration::millis(sync_millis)};
+  };
+  EXPECT_TRUE(report(100, 5).is_busy());
+  EXPECT_FALSE(report(100, 5).is_slower_than(report(1, 1), 4));
+  EXPECT_FALSE(report(100, 99).is_busy());
+  EXPECT_TRUE(report(100, 99).is_slower_than(report(1, 1), 4));
+  // A busy node may see too little of its syncs, but a very slow disk is still left for it.
+  EXPECT_FALSE(report(100, 99).is_slower_than(report(100, 5), 4));
+  EXPECT_TRUE(report(500, 450).is_slower_than(report(100, 5), 4));
+}
+
 TEST_F(PeersTest, short_messages_bypass_a_long_send_queue) {
   wire_.queued = limits::kFrameBytesTarget + 1;
   outboxes_.send(kGroup, raft::AppendAck{Term(1), Index(1), 0}, NodeId(2));
