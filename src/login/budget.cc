@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "login/budget.h"
 
+#include <arpa/inet.h>
+
 #include <ctime>
 
 #include "base/assert.h"
@@ -13,6 +15,10 @@ constexpr TimeShare kAddressShare(40, Duration::millis(200));
 constexpr TimeShare kPortShare(10, Duration::millis(400));
 // This share is larger, because all addresses wait in the kernel's queue while it is used up.
 constexpr TimeShare kAcceptShare(5, Duration::millis(100));
+constexpr TimeShare kPasswordShare(10, Duration::millis(400));
+// Wrong passwords block an address for at most this long. That keeps some hundreds of addresses
+// within the share, and limits how long the budget must remember them.
+constexpr Duration kPasswordBlockMax = Duration::seconds(120);
 // No further step begins after this time in one turn of the loop.
 constexpr Duration kSlice = Duration::millis(2);
 
@@ -38,6 +44,22 @@ std::string address_of(std::string_view peer) {
   return std::string(peer.substr(0, peer.rfind(':')));
 }
 
+// Returns the key under which a peer is charged. A single machine can use all addresses of its IPv6
+// network, so these share the first 64 bits as their key.
+std::string network_of(std::string_view peer) {
+  constexpr size_t kPrefixBytes = 8;
+  std::string address = address_of(peer);
+  if (!address.starts_with('[')) {
+    return address;
+  }
+  const std::string text = address.substr(1, address.find_first_of("%]") - 1);
+  in6_addr parsed{};
+  if (::inet_pton(AF_INET6, text.c_str(), &parsed) != 1 || IN6_IS_ADDR_V4MAPPED(&parsed)) {
+    return address;
+  }
+  return "[" + std::string(parsed.s6_addr, parsed.s6_addr + kPrefixBytes);
+}
+
 }  // namespace
 
 Duration thread_cpu_time() {
@@ -51,7 +73,8 @@ Budget::Budget(const env::Clock& clock, env::Timer& timer, Options options)
       timer_(timer),
       options_(std::move(options)),
       share_(kPortShare),
-      accept_share_(kAcceptShare) {}
+      accept_share_(kAcceptShare),
+      password_share_(kPasswordShare) {}
 
 Budget::~Budget() {
   ASSERT(pending_ == 0, "connections must be closed before their budget is destroyed");
@@ -91,11 +114,13 @@ std::shared_ptr<Ticket> Budget::admit(std::string_view peer, UniqueFunction<void
 Budget::Source& Budget::source_of(std::string_view peer) {
   if (sources_.size() >= cleanup_threshold_) {
     std::erase_if(sources_, [now = clock_.now()](const auto& entry) {
-      return entry.second.tickets.empty() && entry.second.share.is_full(now);
+      const Source& source = entry.second;
+      return source.tickets.empty() && source.share.is_full(now) &&
+             source.last_check_paid_at <= now;
     });
     cleanup_threshold_ = 2 * (sources_.size() + 1);
   }
-  const std::string address = address_of(peer);
+  const std::string address = network_of(peer);
   if (const auto found = sources_.find(address); found != sources_.end()) {
     return found->second;
   }
@@ -198,8 +223,8 @@ void Budget::reschedule(Source& source) {
   }
   if (const Instant now = clock_.now(); source.next_ticket(now) != nullptr) {
     const Duration head_start = source.cheap_tickets.empty() ? Duration() : kLoginHeadStart;
-    source.scheduled =
-        schedule_.emplace(std::max(now, source.share.available_at() - head_start), &source);
+    source.scheduled = schedule_.emplace(
+        std::max({now, source.share.available_at() - head_start, source.blocked_until}), &source);
   }
   arm_timer();
 }
@@ -246,7 +271,7 @@ void Budget::run_steps(Source& source) {
   if (!ticket->has_logged_in_) {
     charge(*ticket, options_.cpu_time() - cpu_before);
   }
-  if (source.share.available_at() > clock_.now()) {
+  if (std::max(source.share.available_at(), source.blocked_until) > clock_.now()) {
     count(&DropReport::throttled, ticket->peer_);
   }
 }
@@ -254,9 +279,34 @@ void Budget::run_steps(Source& source) {
 void Budget::charge(Ticket& ticket, Duration cost) {
   const Instant now = clock_.now();
   ticket.charged_ = ticket.charged_ + cost;
+  ticket.charged_to_port_ = ticket.charged_to_port_ + cost;
   ticket.source_->share.charge(now, cost);
   share_.charge(now, cost);
   reschedule(*ticket.source_);
+}
+
+// A password is only recognized when its step has run, so the check is paid for afterwards.
+void Budget::charge_password_check(Ticket& ticket) {
+  const Instant now = clock_.now();
+  Source& source = *ticket.source_;
+  ticket.charged_ = ticket.charged_ + kPasswordCheckCost;
+  source.share.charge(now, kPasswordCheckCost);
+  if (password_share_.available_at() < now + kPasswordBlockMax) {
+    ticket.charged_for_passwords_ = ticket.charged_for_passwords_ + kPasswordCheckCost;
+    password_share_.charge(now, kPasswordCheckCost);
+  }
+  source.blocked_until = std::exchange(source.last_check_paid_at, password_share_.available_at());
+  reschedule(source);
+}
+
+void Budget::refund(Ticket& ticket) {
+  Source& source = *ticket.source_;
+  source.share.refund(ticket.charged_);
+  share_.refund(ticket.charged_to_port_);
+  password_share_.refund(ticket.charged_for_passwords_);
+  if (ticket.charged_ > ticket.charged_to_port_) {  // it has logged in with a password
+    source.last_check_paid_at = source.blocked_until = Instant();
+  }
 }
 
 // ---- Ticket -------------------------------------------------------------------------------------
@@ -279,7 +329,7 @@ void Ticket::charge_password_check() {
   if (!is_pending()) {
     return;
   }
-  budget_->charge(*this, kPasswordCheckCost);
+  budget_->charge_password_check(*this);
   budget_->timer_.cancel(timeout_);
   timeout_ = budget_->timer_.start(stage_since_ + budget_->timeout() * kPasswordTimeoutFactor,
                                    [this] { budget_->drop(*this, &DropReport::timed_out); });
@@ -288,8 +338,7 @@ void Ticket::charge_password_check() {
 void Ticket::on_authenticated() {
   if (is_pending()) {
     has_logged_in_ = true;
-    source_->share.refund(charged_);
-    budget_->share_.refund(charged_);
+    budget_->refund(*this);
     release();
   }
 }

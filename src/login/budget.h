@@ -11,6 +11,9 @@
 // thousands of clients can log in quickly through one load balancer. Such a storm does not delay
 // Raft, because only a few steps run in each turn of the loop.
 //
+// Password checks have a separate share of the port. While it is used up, only the addresses that
+// have sent wrong passwords wait for it, and health checks and logins from all others go ahead.
+//
 // Memory is charged as time. An active connection logs in or is closed within Options::timeout, so
 // the limit on the rate also limits the total.
 //
@@ -117,6 +120,11 @@ class Budget {
     std::deque<Ticket*> cheap_tickets = {};
     std::deque<Ticket*> costly_tickets = {};
     std::optional<Schedule::iterator> scheduled = {};  // set if a ticket has steps to run
+    // The times at which the port's share of password checks has paid for the last check of this
+    // address, and for the one before. No step runs before the earlier time. So a single mistyped
+    // password delays nobody.
+    Instant last_check_paid_at = {};
+    Instant blocked_until = {};
 
     [[nodiscard]] std::pair<int64_t, uint64_t> rank() const { return {-std::ssize(tickets), id}; }
     [[nodiscard]] Ticket* next_ticket(Instant now) const;
@@ -128,6 +136,8 @@ class Budget {
   void remove(Ticket& ticket);
   void enqueue(Ticket& ticket);
   void charge(Ticket& ticket, Duration cost);
+  void charge_password_check(Ticket& ticket);
+  void refund(Ticket& ticket);
   void reschedule(Source& source);
   [[nodiscard]] Instant next_step_at() const;
   void arm_timer();
@@ -139,7 +149,8 @@ class Budget {
   const Options options_;
   TimeShare share_;
   TimeShare accept_share_;
-  std::map<std::string, Source> sources_;                    // by address
+  TimeShare password_share_;
+  std::map<std::string, Source> sources_;                    // by network_of()
   std::map<std::pair<int64_t, uint64_t>, Source*> by_rank_;  // the most tickets first
   Schedule schedule_;                                        // when each source may run a step
   size_t cleanup_threshold_ = 0;  // unused sources are removed when there are this many sources
@@ -174,7 +185,9 @@ class Ticket : public std::enable_shared_from_this<Ticket> {
   Budget::Stage stage_ = Budget::Stage::kSilent;
   Instant stage_since_;
   env::TimerId timeout_ = env::TimerId::kNone;
-  Duration charged_;
+  Duration charged_;                // to its address
+  Duration charged_to_port_;        // the part of charged_ that is not for passwords
+  Duration charged_for_passwords_;  // to the port's share of password checks
   bool has_logged_in_ = false;
   UniqueFunction<void()> close_;
   std::vector<UniqueFunction<void()>> steps_;

@@ -60,6 +60,21 @@ class LoginBudget : public ::testing::Test, public env::Clock, public env::Timer
       defer([this, peer] { flood_by_reconnecting(peer); });
     });
   }
+  // Sends one wrong password after the other, each on a new connection.
+  void guess_passwords(const std::string& peer) {
+    Ticket& ticket = connect(peer);
+    step(ticket, [this, &ticket, peer] {
+      ticket.charge_password_check();
+      ticket.release();
+      defer([this, peer] { guess_passwords(peer); });
+    });
+  }
+  void guess_from_64_addresses() {
+    for (int address = 0; address < 64; ++address) {
+      guess_passwords(std::to_string(address) + ":1");
+    }
+    run_millis(30'000);
+  }
   void log_in(Ticket& ticket) {
     step(ticket, [this, &ticket] { step(ticket, [&ticket] { ticket.on_authenticated(); }); });
   }
@@ -96,6 +111,49 @@ TEST_F(LoginBudget, many_addresses_take_turns_in_a_tenth_of_the_time) {
   log_in(honest);
   run_millis(500);
   EXPECT_FALSE(honest.is_pending());
+}
+
+TEST_F(LoginBudget, wrong_passwords_keep_to_their_share_and_delay_no_other_address) {
+  guess_from_64_addresses();
+  const int before = steps_;
+  run_millis(60'000);
+  EXPECT_NEAR(steps_ - before, 60 * 5, 2);
+  Ticket& honest = connect("b:1");
+  log_in(honest);
+  run_millis(4);
+  EXPECT_FALSE(honest.is_pending());
+}
+
+TEST_F(LoginBudget, one_mistyped_password_and_many_right_ones_do_not_block_their_address) {
+  guess_from_64_addresses();
+  Ticket& mistyped = connect("b:1");
+  mistyped.charge_password_check();
+  mistyped.release();
+  for (int count = 0; count < 10; ++count) {
+    Ticket& honest = connect("b:2");
+    step(honest, [&honest] {
+      honest.charge_password_check();
+      honest.on_authenticated();
+    });
+    run_millis(4);
+    EXPECT_FALSE(honest.is_pending());
+  }
+}
+
+TEST_F(LoginBudget, the_addresses_of_an_ipv6_network_have_one_share) {
+  for (int host = 1; host <= 20; ++host) {
+    flood_by_reconnecting("[2001:db8:0:1::" + std::to_string(host) + "]:1");
+  }
+  run_millis(8'000);
+  EXPECT_NEAR(steps_, 200 + 8'000 / 40, 2);
+  flood_by_reconnecting("[::ffff:192.0.2.1]:1");
+  run_millis(8'000);
+  for (const char* peer : {"[2001:db8:0:2::1]:1", "[::ffff:192.0.2.2]:1"}) {
+    Ticket& honest = connect(peer);
+    log_in(honest);
+    run_millis(4);
+    EXPECT_FALSE(honest.is_pending()) << peer;
+  }
 }
 
 TEST_F(LoginBudget, successful_logins_are_not_throttled_but_yield_to_the_loop) {

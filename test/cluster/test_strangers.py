@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nobody without credentials can stop a cluster from `quorate init`, and connections do not keep
 memory. With -s, the tests print their measurements."""
+import base64
 import collections
 import concurrent.futures
 import contextlib
@@ -13,6 +14,7 @@ import re
 import socket
 import subprocess
 import sys
+import threading
 import time
 
 import pytest
@@ -212,6 +214,43 @@ def test_a_storm_of_logins_causes_no_election_and_keeps_no_memory(directory, at_
         time.sleep(1)
         print(f"after they have closed: {memory_mib(node)} MiB")
         assert leaderships(node) == before
+
+
+def guess_passwords(source, target, counts, stop):
+    """A task for strangers.run(), which sends one wrong password after the other."""
+    while not stop.is_set():
+        with contextlib.suppress(OSError), strangers.Link(source, counts) as link:
+            yield from link.connect(target)
+            yield from link.start_tls()
+            while not stop.is_set():
+                guess = base64.b64encode(b"ada:" + os.urandom(6).hex().encode())
+                request = (b"AUTH ada %s\r\n" if target[1] == RESP else
+                           b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\nAuthorization: Basic %s\r\n\r\n")
+                if not (yield from link.ask(request % guess)):
+                    break
+        yield time.monotonic() + 0.2
+
+
+@pytest.mark.soak
+@pytest.mark.unsanitized
+def test_wrong_passwords_from_many_addresses_delay_no_health_check_and_no_token(directory):
+    counts, stop = collections.Counter(), threading.Event()
+    with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        node = stack.enter_context(secure_cluster(directory, 1, {})).nodes[1]
+        stack.callback(stop.set)
+        pool.submit(strangers.run, [
+            guess_passwords(f"127.66.1.{address}", (node.host, port), counts, stop)
+            for address in range(1, 65) for port in (RESP, HTTP)])
+        slowest, end = collections.defaultdict(float), time.monotonic() + 40
+        while time.monotonic() < end:
+            time.sleep(0.5)
+            for name, probe in (("/healthz", lambda: node.get("/healthz")), ("login", node.log_in)):
+                begun = time.monotonic()
+                assert probe() is not None
+                slowest[name] = max(slowest[name], time.monotonic() - begun)
+        print(f"beside {counts['responses']} wrong passwords, the slowest /healthz took "
+              f"{slowest['/healthz']:.2f} s, and the slowest login {slowest['login']:.2f} s")
+        assert counts["responses"] >= 128 and slowest["/healthz"] <= 0.5 and slowest["login"] <= 1
 
 
 def test_no_port_accepts_an_expensive_key_exchange_or_decompresses_for_a_stranger(directory):

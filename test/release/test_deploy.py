@@ -148,6 +148,13 @@ def test_the_deployment_files_have_the_version_of_the_program():
     assert compose()["db1"]["image"] == f"localhost/quorate:{version}"
 
 
+def test_the_probes_of_the_chart_allow_time_for_a_busy_node():
+    nodes = (DEPLOY / "helm/quorate/templates/nodes.yaml").read_text()
+    probes = re.findall(r"^( +)\w+Probe:\n((?:\1 .*\n)+)", nodes, re.M)
+    assert len(probes) == 3
+    assert all(yaml.safe_load(text).get("timeoutSeconds", 1) >= 5 for _, text in probes)
+
+
 def test_container_files_set_only_known_environment_variables():
     done = subprocess.run([BINARY, "config", "keys"], capture_output=True, text=True, timeout=30)
     known = {"QUORATE_" + key.upper().replace(".", "_")

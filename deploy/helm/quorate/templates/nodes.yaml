@@ -115,17 +115,22 @@ spec:
             - {name: tls, mountPath: /tls, readOnly: true}
             - {name: root-token, mountPath: /root-token, readOnly: true}
             - {name: private, mountPath: /private}
+          # Each probe needs a TLS handshake, for which the default timeout of 1 s is too short on a
+          # busy node. A restart would only add to the load, so the liveness probe is the most patient.
           # A node opens its port only after loading its data. This probe allows 30 minutes for that.
           startupProbe:
             httpGet: {path: /healthz, port: http, scheme: HTTPS}
             periodSeconds: 2
+            timeoutSeconds: 5
             failureThreshold: 900
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
+            timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /healthz, port: http, scheme: HTTPS}
             periodSeconds: 5
+            timeoutSeconds: 10
             failureThreshold: 6
           # The service must stop routing to this pod before the node closes its ports. Otherwise
           # clients that reconnect are refused.
