@@ -55,6 +55,20 @@ std::vector<JobReport::StepReport> clamp_step_metrics(std::vector<JobReport::Ste
 // Returns a runner without its options, which may change while the job keeps its state.
 std::string_view engine_of(std::string_view runner) { return runner.substr(0, runner.find(',')); }
 
+// Adds the job to the counts of `stats`, or takes it out if `add` is false.
+void count_job(const JobRecord& job, bool add, JobStats& stats) {
+  const auto count_if = [add](bool matches, uint64_t& jobs) {
+    if (matches) {
+      jobs = add ? jobs + 1 : jobs - 1;
+    }
+  };
+  const JobState state = job.job_status.state;
+  count_if(state == JobState::kWaiting, stats.waiting);
+  count_if(state == JobState::kRunning, stats.running);
+  count_if(state == JobState::kRunning && is_slow(job.progress.load), stats.slow);
+  count_if(state == JobState::kFailed, stats.failed);
+}
+
 }  // namespace
 
 Status no_such_job() { return Status(Code::kNotFound, "there is no such job"); }
@@ -91,9 +105,10 @@ bool State::is_in_flink(const PoolScopedName& job) const {
   return find(RecordKind::kSpec, job, spec) && !spec.runner.empty();
 }
 
-// Adds the job to the in-memory index that matches its state (jobs_by_worker_, waiting_by_pool_ or
-// timers_). If `add` is false, removes it from that index.
+// Adds the job to stats_, and to the in-memory index that matches its state (jobs_by_worker_,
+// waiting_by_pool_ or timers_). If `add` is false, removes it from both.
 void State::update_indexes(std::string_view key, const JobRecord& job, bool add) {
+  count_job(job, add, stats_);
   ParsedTableKey parsed_key;
   const bool is_valid_key = parse_key(key, parsed_key);
   ASSERT(is_valid_key);
@@ -142,12 +157,22 @@ void State::save(const PoolScopedName& scoped_name, const JobRecord& job) {
 void State::save(const PoolScopedName& scoped_name, const WorkerRecord& worker) {
   const std::string key = key_of(RecordKind::kWorker, scoped_name);
   if (const auto before = table_.find(key)) {
-    timers_.remove(decode_record<WorkerRecord>(*before).lease_end, key);
-  } else {
-    ++worker_count_;
+    unindex_worker(key, decode_record<WorkerRecord>(*before));
   }
   table_.put(key, encode_record(worker));
+  index_worker(key, worker);
+}
+
+void State::index_worker(std::string_view key, const WorkerRecord& worker) {
+  ++worker_count_;
+  stats_.slots += worker.slots;
   timers_.add(worker.lease_end, key);
+}
+
+void State::unindex_worker(std::string_view key, const WorkerRecord& worker) {
+  --worker_count_;
+  stats_.slots -= worker.slots;
+  timers_.remove(worker.lease_end, key);
 }
 
 template <class Change>
@@ -343,6 +368,7 @@ Answer State::run(const Remove& command, const ApplyContext&) {
     return Status(Code::kPreconditionFailed, "the job has not ended; cancel it first");
   }
   RETURN_IF_ERROR(check_files_unreferenced(scoped_name, referenced_state_files(scoped_name)));
+  count_job(job, false, stats_);
   const std::string prefix = savepoint_prefix(scoped_name);
   for (Table::Cursor cursor = table_.at_or_after(prefix);
        cursor.valid() && cursor.key().starts_with(prefix); cursor = table_.at_or_after(prefix)) {
@@ -631,9 +657,8 @@ uint64_t State::remove_worker(const PoolScopedName& scoped_name, const ApplyCont
   const auto assigned = jobs_by_worker_.find(key);
   const std::set<std::string> jobs =
       assigned == jobs_by_worker_.end() ? std::set<std::string>() : assigned->second;
-  timers_.remove(decode_record<WorkerRecord>(*table_.find(key)).lease_end, key);
+  unindex_worker(key, decode_record<WorkerRecord>(*table_.find(key)));
   table_.erase(key);
-  --worker_count_;
   // Each job is put at the front of the queue, so the reverse order leaves them sorted by name.
   for (auto name = jobs.rbegin(); name != jobs.rend(); ++name) {
     const PoolScopedName job_name{pool, *name};
@@ -867,32 +892,9 @@ Answer State::answer(const Heartbeat& query) const {
 }
 
 Answer State::answer(const Stats&) const {
-  JobStats stats;
-  for (const auto& [pool, jobs] : waiting_by_pool_) {
-    stats.waiting += jobs.size();
-  }
-  for (const auto& [worker, jobs] : jobs_by_worker_) {
-    stats.running += jobs.size();
-  }
-  for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
-    const RecordKind kind = static_cast<RecordKind>(cursor.key().front());
-    if (kind == RecordKind::kJob) {
-      const JobRecord job = decode_record<JobRecord>(cursor.record());
-      const JobStatus& job_status = job.job_status;
-      if (job_status.state == JobState::kRunning && is_slow(job.progress.load)) {
-        ++stats.slow;
-      }
-      if (job_status.state == JobState::kFailed) {
-        ++stats.failed;
-      }
-      if (job_status.state == JobState::kWaiting && job_status.resume_at != Stamp()) {
-        ++stats.waiting;
-      }
-    } else if (kind == RecordKind::kWorker) {
-      stats.slots += decode_record<WorkerRecord>(cursor.record()).slots;
-    } else if (kind == RecordKind::kTotals) {
-      stats.totals = decode_record<EventCounters>(cursor.record());
-    }
+  JobStats stats = stats_;
+  if (const auto totals = table_.find(totals_key())) {
+    stats.totals = decode_record<EventCounters>(*totals);
   }
   return stats;
 }
@@ -916,6 +918,7 @@ void State::restore_begin() {
   waiting_by_pool_.clear();
   jobs_by_worker_.clear();
   job_count_ = worker_count_ = 0;
+  stats_ = {};
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
@@ -955,8 +958,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       if (!read_value(record, worker) || worker.lease_end == Stamp::never()) {
         return false;
       }
-      ++worker_count_;
-      timers_.add(worker.lease_end, key);
+      index_worker(key, worker);
       return true;
     }
   }
@@ -971,18 +973,21 @@ void State::check_invariants() const {
   size_t waiting = 0;
   size_t running_count = 0;
   size_t backoff_count = 0;
+  JobStats stats;
   for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
     ParsedTableKey parsed_key;
     const bool is_valid_key = parse_key(cursor.key(), parsed_key);
     ASSERT(is_valid_key);
     if (parsed_key.kind == RecordKind::kWorker) {
       ++workers;
+      stats.slots += decode_record<WorkerRecord>(cursor.record()).slots;
       ASSERT(
           timers_.contains(decode_record<WorkerRecord>(cursor.record()).lease_end, cursor.key()));
     } else if (parsed_key.kind == RecordKind::kJob) {
       ++jobs;
       const JobRecord job = decode_record<JobRecord>(cursor.record());
       const JobStatus& job_status = job.job_status;
+      count_job(job, true, stats);
       ASSERT(table_.find(key_of(RecordKind::kSpec, parsed_key.scoped_name)).has_value());
       ASSERT((job_status.state == JobState::kRunning) == !job_status.token.none());
       if (job_status.state == JobState::kRunning) {
@@ -1009,7 +1014,7 @@ void State::check_invariants() const {
   for (const auto& [worker, job_set] : jobs_by_worker_) {
     running_count -= job_set.size();
   }
-  ASSERT(waiting == 0 && running_count == 0);
+  ASSERT(waiting == 0 && running_count == 0 && stats == stats_);
 }
 
 // Returns an estimate; kNodeBytes is the assumed size of the index entries for a job or worker.

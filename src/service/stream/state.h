@@ -111,6 +111,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   void save(const PoolScopedName& scoped_name, const JobRecord& job);
   void save(const PoolScopedName& scoped_name, const WorkerRecord& worker);
   void update_indexes(std::string_view key, const JobRecord& job, bool add);
+  void index_worker(std::string_view key, const WorkerRecord& worker);
+  void unindex_worker(std::string_view key, const WorkerRecord& worker);
 
   // Fails if adding `bytes` and removing the records `replaced` would exceed the size limit.
   [[nodiscard]] Status check_capacity(uint64_t bytes,
@@ -147,6 +149,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   DeadlineQueue timers_;
   size_t job_count_ = 0;
   size_t worker_count_ = 0;
+  JobStats stats_;  // without its totals; the console asks for it every second
   // The jobs of each pool that wait for a worker, as pairs of queue position (JobRecord::turn) and
   // job name.
   std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_by_pool_;
