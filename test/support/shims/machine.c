@@ -16,6 +16,7 @@
 #include <stdlib.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
+#include <sys/timerfd.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
@@ -58,6 +59,23 @@ int clock_gettime(clockid_t clock, struct timespec* time) {
     time->tv_nsec = micros % 1000000 * 1000 + time->tv_nsec % 1000;
   }
   return result;
+}
+
+/* The kernel has not slept, so a deadline of the process must be converted back to its clock. */
+int timerfd_settime(int timer, int flags, const struct itimerspec* due, struct itimerspec* old) {
+  static int (*real)(int, int, const struct itimerspec*, struct itimerspec*);
+  if (real == NULL) {
+    real = (int (*)(int, int, const struct itimerspec*, struct itimerspec*))dlsym(
+        RTLD_NEXT, "timerfd_settime");
+  }
+  struct itimerspec setting = *due;
+  const int64_t nanos = due->it_value.tv_sec * 1000000000LL + due->it_value.tv_nsec;
+  const int64_t slept = control->slept_us * 1000;
+  if ((flags & TFD_TIMER_ABSTIME) != 0 && nanos != 0) {
+    const int64_t unslept = nanos > slept ? nanos - slept : 1;
+    setting.it_value = (struct timespec){unslept / 1000000000, unslept % 1000000000};
+  }
+  return real(timer, flags, &setting, old);
 }
 
 static void wait_for_disk(void) {
