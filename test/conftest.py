@@ -18,7 +18,7 @@ from cluster import BINARY, IS_SANITIZED, SETTINGS, STEADY, Cluster
 LONG = os.environ.get("QUORATE_LONG") == "1"
 # Each pytest-xdist process runs one file at a time. The slowest files start first, so that none of
 # them is still running when the other processes are idle.
-LONGEST = ("test_long_commands", "test_runner_plain", "test_runner_session",
+LONGEST = ("test_long_commands", "test_age", "test_runner_plain", "test_runner_session",
            "test_benches", "test_stream_failures", "test_stream_jobs", "test_locks_failures",
            "test_archive", "test_membership", "test_zones", "test_partitions", "test_outages",
            "test_fleet", "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues",

@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: Apache-2.0
+"""./dev verify age: the costs of a cluster must depend on its live data, and not on its history.
+
+docs/verify.md explains the method. The exit code is 1 if a cost has grown.
+"""
+import argparse
+import pathlib
+import shlex
+import sys
+import tempfile
+import time
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+sys.path += [str(ROOT / "test/support")]
+
+from age_kinds import KINDS
+from age_run import FULL, RATIO_MAX, SHORT, compare, runs_of
+from cluster import BINARY
+from verify import describe_machine, output_of
+from verify_report import new_figure, replace_section, table
+
+BEGIN = "<!-- ./dev verify age --publish writes this -->\n"
+FIGURES = {"idle": "idle, % of a core", "request": "request, µs", "memory": "memory, MiB",
+           "disk": "disk, MiB", "descriptors": "descriptors", "restart": "restart, s"}
+
+
+def describe(comparison):
+    digits = {"idle": 1, "restart": 2}.get(comparison.figure, 0)
+    return f"{comparison.young:,.{digits}f} → {comparison.old:,.{digits}f}"
+
+
+def verdict(comparisons):
+    if failures := [f"{each.kind}, {each.mode}: {FIGURES[each.figure]}: {describe(each)}"
+                    for each in comparisons if each.fails]:
+        return "\n- ".join(["**FAILED**", *failures])
+    return f"**Passed: 16 times the objects raised no cost by more than {RATIO_MAX} times.**"
+
+
+def table_of(comparisons):
+    rows = {}
+    for each in comparisons:
+        text = f"**{describe(each)}**" if each.fails else describe(each)
+        rows.setdefault((each.kind, each.mode), {})[each.figure] = text
+    return table(["kind", "objects", *FIGURES.values()],
+                 [[*row, *(cells.get(figure, "") for figure in FIGURES)]
+                  for row, cells in rows.items()])
+
+
+def plot(comparisons, path):
+    judged = [each for each in comparisons if each.is_judged]
+    kinds = list(dict.fromkeys(each.kind for each in judged))
+    figure = new_figure(11, 1.5 + len(kinds) / 4)
+    panels = figure.subplots(1, len(FIGURES), sharey=True)
+    for panel, (name, label) in zip(panels, FIGURES.items()):
+        for mode, marker in (("retired", "o"), ("idle", "x")):
+            points = [each for each in judged if (each.figure, each.mode) == (name, mode)]
+            panel.scatter([each.ratio for each in points],
+                          [kinds.index(each.kind) for each in points], marker=marker,
+                          c=["C3" if each.fails else "C0" for each in points])
+        panel.axvline(RATIO_MAX, color="0.3", linestyle=":", lw=1)
+        panel.set(title=label.split(",")[0], xlim=(0, None))
+    panels[0].set_yticks(range(len(kinds)), kinds)
+    panels[0].set_ylim(len(kinds) - 0.5, -0.5)
+    figure.supxlabel("cost after 16 N objects, divided by that after N; dots: retired; "
+                     "crosses: idle; red: failed", size="medium")
+    figure.savefig(path, metadata={"Date": None})
+
+
+def report_text(comparisons, image):
+    command = shlex.join(["./dev", "verify", "age", *sys.argv[1:]]).replace(" --publish", "")
+    return "\n".join([
+        verdict(comparisons) + "\n", f"- Command: `{command}`, on {time.strftime('%Y-%m-%d')}",
+        f"- Server: {output_of(BINARY, 'version')}", f"- Machine: {describe_machine()}\n",
+        f"![The growth of each cost with the number of objects]({image})\n", table_of(comparisons)])
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="./dev verify age", description=__doc__)
+    parser.add_argument("kinds", nargs="*", metavar="KIND",
+                        help=", ".join(kind.name for kind in KINDS))
+    parser.add_argument("--short", action="store_true", help="fewer objects, all in one cluster")
+    parser.add_argument("--publish", action="store_true", help="also write into docs/verify.md")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.kinds) - {kind.name for kind in KINDS}:
+        parser.error(f"unknown kinds: {', '.join(sorted(unknown))}")
+    kinds = [kind for kind in KINDS if kind.name in arguments.kinds or not arguments.kinds]
+    form, comparisons = SHORT if arguments.short else FULL, []
+    for name, group, mode in runs_of(kinds, form):
+        begun = time.monotonic()
+        with tempfile.TemporaryDirectory(prefix="quorate-age-") as directory:
+            comparisons += compare(directory, name, group, mode, form)
+        print(f"age: {name}, {mode}: {time.monotonic() - begun:.0f} s", flush=True)
+    results = ROOT / "build/verify" / time.strftime("age-%Y%m%d-%H%M%S")
+    results.mkdir(parents=True)
+    text = report_text(comparisons, "age.svg")
+    (results / "report.md").write_text("# Report of ./dev verify age\n\n" + text)
+    print(f"{text}\nage: the report is in {results}")
+    plot(comparisons, results / "age.svg")
+    if arguments.publish:
+        plot(comparisons, ROOT / "docs/images/age.svg")
+        replace_section(ROOT / "docs/verify.md", BEGIN, report_text(comparisons, "images/age.svg"))
+    return int(any(each.fails for each in comparisons))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
