@@ -32,7 +32,7 @@ VALKEY_ROWS = {"set": "SET, 50 clients", "get": "GET, 50 clients",
                "zadd_pipelined": "ZADD in pipelines of 16", "eval": "a rate limiter in Lua"}
 MEMORY_ROWS = ["string of 200 B", "list of 10 numbers", "sorted set of 10",
                "member of a huge sorted set", "waiting job of Sidekiq", "waiting job of BullMQ"]
-STREAMS = "SQL over Kafka (Nexmark q5), per processor second", "Apache Flink {flink}"
+STREAMS = "SQL over Kafka (Nexmark q5), events per CPU second", "Apache Flink {flink}"
 
 
 # ---- measuring ----------------------------------------------------------------------------------
@@ -149,13 +149,13 @@ def speed_rows(results):
 
 
 def table_of(results):
-    lines = ["", "| | compared with | times its rate | Quorate, a second | "
-             "processor time of a request, µs: Quorate; the other |", "|---|---|---|---|---|"]
+    lines = ["", "| load | compared with | relative throughput | requests a second | "
+             "CPU time per request | CPU time of the other system |", "|---|---|---|---|---|---|"]
     for row in speed_rows(results):
         rate, ours, theirs = (median(run[name] for run in row["runs"])
                               for name in ("per_second", "cpu_us", "peer_cpu_us"))
         lines.append(f"| {row['what']} | {row['peer']} | **{median(ratios(row))}** | {rate} | "
-                     f"{ours}; {theirs} |")
+                     f"{ours} µs | {theirs} µs |")
     machines = " and ".join(sorted({part["machine"] for part in results.values()}))
     builds = " and the ".join(sorted({part["build"] for part in results.values()}))
     lines += ["", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
@@ -164,7 +164,8 @@ def table_of(results):
               f"They measure the {builds} [build](docs/operations/performance.md#two-builds).", ""]
     if "memory" in results:
         peer = f"Redis {peers.VERSIONS['redis']}"
-        lines += [f"| resident bytes | one Quorate node | {peer} | ratio |", "|---|---|---|---|",
+        lines += [f"| memory per item, in bytes | one Quorate node | {peer} | ratio |",
+                  "|---|---|---|---|",
                   *(f"| {row['what']} | {row['bytes']} | {row['peer_bytes']} | "
                     f"**{row['bytes'] / row['peer_bytes']:.2f}** |"
                     for row in results["memory"]["rows"]), ""]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Locks, queues and the cache under Locust, through the six routes of systems B and C.
+"""Locks, queues and the cache under Locust, with the six operations of system C.
 
     locust -f examples/bc_locustfile.py --host http://127.0.0.1:8001 \\
         --headless --users 50 --spawn-rate 10 --run-time 30s
