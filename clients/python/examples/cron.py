@@ -5,7 +5,6 @@ leader dies, another machine takes over when the lease expires.
     pip install quorate-client
     QUORATE_NODES=127.0.0.1:8001,127.0.0.1:8002 python cron.py 10
 """
-import os
 import sys
 import time
 
@@ -29,11 +28,10 @@ def lead(db: quorate.Client, election: quorate.Election, every: float) -> None:
 
 
 def main(every: float) -> None:
-    nodes = os.environ.get("QUORATE_NODES", "127.0.0.1:8001")
-    db = quorate.Client(nodes)
+    db = quorate.Client()
     while True:
         try:
-            with quorate.LockSession(nodes, lease=5) as session:
+            with quorate.LockSession(lease=5) as session:
                 lead(db, quorate.Election(session, "report"), every)
         except quorate.Error as error:  # another machine leads, or the cluster does not respond
             print(f"no longer the leader: {error}", flush=True)

@@ -9,7 +9,6 @@ can serve the same users.
     curl -b cookies localhost:8000/me
 """
 import json
-import os
 import secrets
 from contextlib import asynccontextmanager
 from typing import Annotated, Any, AsyncIterator, Dict
@@ -22,7 +21,7 @@ from quorate import aio
 SESSION_SECONDS = 30 * 60
 
 # One client for the whole process: its tasks share a pool of connections.
-db = aio.Client(os.environ.get("QUORATE_NODES", "127.0.0.1:8001"))
+db = aio.Client()
 
 
 @asynccontextmanager

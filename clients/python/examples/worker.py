@@ -7,7 +7,6 @@ gets its message when the lease is over. SIGTERM or Ctrl-C lets it finish the cu
 
     quorate queue produce mails ada@example.org
 """
-import os
 import signal
 from types import FrameType
 from typing import Optional
@@ -33,7 +32,7 @@ def send_mail(address: str, number: int) -> None:
 def main() -> None:
     signal.signal(signal.SIGTERM, stop)
     signal.signal(signal.SIGINT, stop)
-    with quorate.Queue("mails", os.environ.get("QUORATE_NODES", "127.0.0.1:8001")) as mails:
+    with quorate.Queue("mails") as mails:
         while not stopping:
             for message in mails.receive(wait=1, lease=30):
                 try:

@@ -24,7 +24,7 @@ class Cache(Connected):
             user = users.get_or_load("7", lambda: read_from_database(7), ttl=600)
     """
 
-    def __init__(self, region: str = "default", nodes: Nodes = "127.0.0.1:8001",
+    def __init__(self, region: str = "default", nodes: Nodes = None,
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._region = Region(region, self._keys)

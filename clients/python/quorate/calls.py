@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import random
 import ssl
 import threading
@@ -38,7 +39,8 @@ PROBES_MAX = 3
 
 
 class Connecting(TypedDict, total=False):
-    """How a client connects. Times are in seconds."""
+    """How a client connects. Times are in seconds. The defaults of `token`, `user`, `password` and
+    `authority` are QUORATE_TOKEN, QUORATE_USER, QUORATE_PASSWORD and QUORATE_TLS_AUTHORITY."""
     timeout: float                 # for a call, including all retries (10)
     try_timeout: float             # for one attempt (5)
     token: str
@@ -95,8 +97,11 @@ class Settings:
         if unknown:
             raise TypeError(f"no such option: {min(unknown)}")
         authority, certificate = options.get("authority"), options.get("certificate")
-        self.nodes, secure = parse_nodes(
-            nodes, bool(options.get("tls") or authority or certificate))
+        requires_tls = bool(options.get("tls") or authority or certificate)
+        if "authority" not in options:
+            authority = os.environ.get("QUORATE_TLS_AUTHORITY") or None
+        self.nodes, secure = parse_nodes(nodes, requires_tls,
+                                         bool(authority) and options.get("tls", True))
         self.timeout = seconds(options.get("timeout", 10.0))
         self.try_timeout = seconds(options.get("try_timeout", 5.0))
         self.tls: Optional[ssl.SSLContext] = None
@@ -111,15 +116,30 @@ class Settings:
                        call.body)
 
 
+def _token_of_environment() -> str:
+    """Returns QUORATE_TOKEN or, if that is @FILE, the first line of the file."""
+    text = os.environ.get("QUORATE_TOKEN", "")
+    if not text.startswith("@"):
+        return text
+    with open(text[1:], encoding="ascii") as file:
+        token = file.readline().strip()
+    if not token:
+        raise ValueError(f"QUORATE_TOKEN: {text[1:]} holds no token")
+    return token
+
+
 def _authorization(options: Connecting) -> str:
     token, user = options.get("token"), options.get("user")
+    password = options.get("password", os.environ.get("QUORATE_PASSWORD", ""))
+    if "token" not in options and "user" not in options:
+        token, user = _token_of_environment(), os.environ.get("QUORATE_USER") or None
     if token:
         if not token.isascii() or not token.isprintable():
             raise ValueError("token must be printable ASCII")
         return f"Authorization: Bearer {token}\r\n"
     if user is None:
         return ""
-    pair = f"{user}:{options.get('password', '')}".encode()
+    pair = f"{user}:{password}".encode()
     return f"Authorization: Basic {base64.b64encode(pair).decode()}\r\n"
 
 

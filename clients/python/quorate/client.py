@@ -27,13 +27,14 @@ class Client(Connected):
     threads may share it.
 
     `nodes` is "host:port,host:port" or a list of addresses; use https://host:port for TLS. The
-    `consistency` of reads is linearizable, follower, eventual, or bounded with `bound` in seconds.
+    default is the variable QUORATE_NODES, or 127.0.0.1:8001. The `consistency` of reads is
+    linearizable, follower, eventual, or bounded with `bound` in seconds.
 
     The client retries a write until it knows the outcome, and the write is applied at most once.
     After UnknownOutcome the write may have been applied; after any other error it was not.
     """
 
-    def __init__(self, nodes: Nodes = "127.0.0.1:8001", **options: Unpack[Options]) -> None:
+    def __init__(self, nodes: Nodes = None, **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._ask = self._transport.ask
 

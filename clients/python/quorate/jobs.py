@@ -30,7 +30,7 @@ class InitialState(TypedDict, total=False):
 
 
 class SubmittedJob(Connected):
-    def __init__(self, name: str, nodes: Nodes = "127.0.0.1:8001", *, pool: str = "default",
+    def __init__(self, name: str, nodes: Nodes = None, *, pool: str = "default",
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self.name, self._pool = name, pool

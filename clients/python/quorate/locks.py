@@ -104,7 +104,7 @@ class LockSession:
     other one. When the owner ends, it ends for both.
     """
 
-    def __init__(self, nodes: Nodes = "127.0.0.1:8001", *, lease: float = 10.0,
+    def __init__(self, nodes: Nodes = None, *, lease: float = 10.0,
                  **options: Unpack[SessionOptions]) -> None:
         owner, self._on_lost = options.get("owner"), options.get("on_lost")
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}:{uuid.uuid4().hex[:8]}"

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+import os
 import re
 import time
 from typing import Dict, Iterable, List, NamedTuple, Optional, Tuple, Union
 
-Nodes = Union[str, Iterable[str]]
+# None stands for the variable QUORATE_NODES or, if that is not set, for 127.0.0.1:8001.
+Nodes = Union[str, Iterable[str], None]
 
 _ADDRESS = re.compile(r"(?:(https?)://)?(\[[0-9A-Fa-f:.%\w]+\]|[\w.-]+):([0-9]{1,5})/?", re.ASCII)
 # A client looks for the leader after this many consecutive writes that one node has executed, and
@@ -32,9 +34,12 @@ def _parse(text: object) -> Tuple[Optional[str], Node]:
     return match[1], Node(match[2].strip("[]"), int(match[3]))
 
 
-def parse_nodes(given: Nodes, tls: bool) -> Tuple[List[Node], bool]:
+def parse_nodes(given: Nodes, tls: bool,
+                tls_by_default: bool = False) -> Tuple[List[Node], bool]:
     """Returns the nodes, and whether they use TLS. `tls` is True if the client's options require
-    it."""
+    it. `tls_by_default` applies to addresses without a scheme."""
+    if given is None:
+        given = os.environ.get("QUORATE_NODES") or "127.0.0.1:8001"
     texts = [text for text in given.split(",") if text.strip()] if isinstance(given, str) else given
     parsed = [_parse(text) for text in texts]
     if not parsed:
@@ -44,7 +49,7 @@ def parse_nodes(given: Nodes, tls: bool) -> Tuple[List[Node], bool]:
         raise ValueError("nodes must be all http:// or all https://")
     if tls and "http" in schemes:
         raise ValueError("nodes are given as http://, and other options ask for TLS: use https://")
-    return [node for _, node in parsed], tls or "https" in schemes
+    return [node for _, node in parsed], tls or ("https" in schemes if schemes else tls_by_default)
 
 
 class Route:

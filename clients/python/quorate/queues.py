@@ -48,7 +48,7 @@ class Queue(Connected):
                 message.ack()
     """
 
-    def __init__(self, name: Text, nodes: Nodes = "127.0.0.1:8001",
+    def __init__(self, name: Text, nodes: Nodes = None,
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._messages = Messages(name, self._keys)

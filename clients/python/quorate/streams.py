@@ -334,7 +334,7 @@ class Job:
                  for word in (f"--{name}", value)]
         self._execute(self.sql(), program, words, None)
 
-    def submit(self, nodes: Nodes = "127.0.0.1:8001", *, pool: str = "default", parallel: int = 1,
+    def submit(self, nodes: Nodes = None, *, pool: str = "default", parallel: int = 1,
                state_of: Optional[str] = None, savepoint: Optional[int] = None,
                **options: Unpack[SubmitOptions]) -> SubmittedJob:
         """Submits the job to a cluster, whose workers must allow Python. It starts from the newest

@@ -104,7 +104,7 @@ class Tasks(Connected):
                 print(result.name, result.verdict)
     """
 
-    def __init__(self, nodes: Nodes = "127.0.0.1:8001", *, pool: Text = "default",
+    def __init__(self, nodes: Nodes = None, *, pool: Text = "default",
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self.calls = Runs(pool, self._keys)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class Cache(Connected):
     """quorate.Cache with coroutines for methods. The tasks of an event loop may share it."""
 
-    def __init__(self, region: str = "default", nodes: Nodes = "127.0.0.1:8001",
+    def __init__(self, region: str = "default", nodes: Nodes = None,
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._region = Region(region, self._keys)

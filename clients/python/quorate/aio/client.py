@@ -26,7 +26,7 @@ class Client(Connected):
     """The asyncio version of quorate.Client, with the same methods, options and errors. The tasks
     of one event loop may share it."""
 
-    def __init__(self, nodes: Nodes = "127.0.0.1:8001", **options: Unpack[Options]) -> None:
+    def __init__(self, nodes: Nodes = None, **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._ask = self._transport.ask
 

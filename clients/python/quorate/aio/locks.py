@@ -83,7 +83,7 @@ class LockSession:
     """The asyncio version of quorate.LockSession. Each task needs its own session. Open it with
     `async with LockSession(nodes) as session`."""
 
-    def __init__(self, nodes: Nodes = "127.0.0.1:8001", *, lease: float = 10.0,
+    def __init__(self, nodes: Nodes = None, *, lease: float = 10.0,
                  **options: Unpack[threaded.SessionOptions]) -> None:
         self._open = lambda: threaded.LockSession(nodes, lease=lease, **options)
         self._session: Optional[threaded.LockSession] = None

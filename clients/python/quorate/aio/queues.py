@@ -35,7 +35,7 @@ class Message(Delivery["Queue"]):
 class Queue(Connected):
     """quorate.Queue with coroutines for methods. The tasks of an event loop may share it."""
 
-    def __init__(self, name: Text, nodes: Nodes = "127.0.0.1:8001",
+    def __init__(self, name: Text, nodes: Nodes = None,
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._messages = Messages(name, self._keys)

@@ -87,7 +87,7 @@ class Run:
 class Tasks(Connected):
     """quorate.Tasks with coroutines for methods. The tasks of an event loop may share it."""
 
-    def __init__(self, nodes: Nodes = "127.0.0.1:8001", *, pool: Text = "default",
+    def __init__(self, nodes: Nodes = None, *, pool: Text = "default",
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self.calls = Runs(pool, self._keys)
