@@ -86,3 +86,24 @@ export const quoted = (word: string): string =>
 
 /** Of a style: preact does not add the unit. */
 export const px = (value: number): string => `${value}px`
+
+/** Indents a JSON object or array; null for any other text. Numbers keep their digits, which JSON.stringify would round. */
+export function prettyJson(text: string | undefined): string | null {
+  if (!text || !/^\s*[[{]/.test(text)) return null
+  try {
+    JSON.parse(text)
+  } catch {
+    return null
+  }
+  let depth = 0
+  const newLine = () => '\n' + '  '.repeat(Math.min(depth, 40))
+  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|\s+/g, (token) => {
+    switch (token) {
+      case '{': case '[': return (depth++, token + newLine())
+      case '}': case ']': return (depth--, newLine() + token)
+      case ',': return token + newLine()
+      case ':': return ': '
+      default: return token.trim()
+    }
+  })
+}

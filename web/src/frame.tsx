@@ -75,7 +75,12 @@ const clusterViews: Record<string, View> = {
   access: { title: 'Access', load: () => import('./views/access') },
 }
 
-const views: Record<string, View> = { overview: { title: 'Overview' }, ...serviceViews, ...clusterViews }
+const firstViews: Record<string, View> = {
+  overview: { title: 'Overview' },
+  redis: { title: 'Redis', load: () => import('./views/redis') },
+}
+
+const views: Record<string, View> = { ...firstViews, ...serviceViews, ...clusterViews }
 
 const loaded = signal<Record<string, ComponentType>>({ overview: Overview })
 
@@ -131,11 +136,13 @@ function Navigation() {
         <Logo /> Quorate <small>{location.host}</small>
       </a>
       <ul>
-        {item(['overview', views.overview!])}
+        {Object.entries(firstViews).map(item)}
         {shown.map(item)}
       </ul>
       <hr />
       <ul>{Object.entries(clusterViews).map(item)}</ul>
+      <hr />
+      <ul><li><a href="/docs">HTTP API</a></li></ul>
       <Connection />
       {session.value.controlled && (
         <div class="who">

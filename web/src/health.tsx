@@ -14,6 +14,31 @@ export const longWaitMillis = 60_000
 
 export const isBehind = (node: Node) => node.alive && (node.lag ?? 0) >= behindMillis
 
+export interface Capacity {
+  used: number
+  limit: number
+}
+
+/** At its limit, a node evicts keys or refuses writes that add data. */
+export const memoryOf = (node: Node): Capacity | null =>
+  node.state_bytes_max ? { used: node.state_bytes ?? 0, limit: node.state_bytes_max } : null
+
+/** The limit is the size of the file system without the reserve, in which the node refuses to add data. */
+export const diskOf = ({ disk_bytes: size, disk_free_bytes: free = 0, disk_reserve_bytes: reserve = 0 }: Node): Capacity | null =>
+  size ? { used: size - free, limit: Math.max(1, size - reserve) } : null
+
+export const isNearlyFull = ({ used, limit }: Capacity) => used >= 0.9 * limit
+
+/** Completes the sentence "Node 2 …"; empty for a healthy node. Full memory is normal for a cache. */
+export function problemOf(node: Node): string {
+  const disk = diskOf(node)
+  if (node.state === 'joining') return 'is joining'
+  if (!node.alive) return 'does not respond'
+  if (isBehind(node)) return 'is behind'
+  if (node.unready) return 'is not ready'
+  return disk && disk.used >= disk.limit ? 'has a full disk' : ''
+}
+
 export const nodesOf = (cluster: Cluster): Node[] =>
   Object.values(cluster.nodes).sort((a, b) => a.id - b.id)
 
@@ -37,17 +62,15 @@ export function sentence(cluster: Cluster): ComponentChildren {
   )
   const parts: ComponentChildren[] = []
   if (cluster.leaderless) {
-    const verb = cluster.leaderless === 1 ? 'has' : 'have'
-    parts.push(
-      <Bad>
-        {count(cluster.leaderless)} of {plural(cluster.groups, 'group')} {verb} no leader
-        {silent.length ? `: ${names(silent).toLowerCase()} ${silent.length === 1 ? 'does' : 'do'} not respond.` : '.'}
-      </Bad>,
-      why(silent.length ? 'nodes' : 'groups'),
-    )
-    return parts.flatMap((part) => [part, ' '])
+    const cause = silent.length
+      ? `${names(silent).toLowerCase()} ${silent.length === 1 ? 'does' : 'do'} not respond`
+      : `${count(cluster.leaderless)} of ${plural(cluster.groups, 'group')} ${cluster.leaderless === 1 ? 'has' : 'have'} no leader`
+    const effect = cluster.leaderless === cluster.groups ? 'The cluster is unavailable' : 'Some data is unavailable'
+    return [<Bad>{effect}: {cause}.</Bad>, ' ', why(silent.length ? 'nodes' : 'groups')]
   }
-  parts.push(cluster.groups === 1 ? 'The only group has a leader.' : `All ${count(cluster.groups)} groups have a leader.`)
+  const troubled = nodes.filter((node) => problemOf(node))
+  const healthy = nodes.length - troubled.length
+  parts.push(nodes.length === 1 && healthy ? 'The only node is healthy.' : `${healthy} of ${plural(nodes.length, 'node')} ${healthy === 1 ? 'is' : 'are'} healthy.`)
   if (silent.length) {
     parts.push(<Warn>{names(silent)} {silent.length === 1 ? 'does' : 'do'} not respond.</Warn>, why('nodes'))
   } else if (stall) {
@@ -57,6 +80,8 @@ export function sentence(cluster: Cluster): ComponentChildren {
       <Warn>{behind.length === 1 ? `Node ${behind[0]!.id} is` : `${names(behind)} are`} {seconds(behind[0]!.lag!)} behind.</Warn>,
       why('nodes'),
     )
+  } else if (troubled.length) {
+    parts.push(<Warn>Node {troubled[0]!.id} {problemOf(troubled[0]!)}.</Warn>, why('nodes'))
   } else if (cluster.warnings.length) {
     parts.push(<Warn>The layout has {plural(cluster.warnings.length, 'warning')}.</Warn>, why('nodes'))
   }

@@ -2,7 +2,7 @@
 // How many reads of a cache were hits lately: its counters only tell about all time.
 import { effect, signal } from '@preact/signals'
 import { percent, unknown } from './format'
-import { cluster } from './live'
+import { cluster, sumOverNodes } from './live'
 
 interface Reads {
   at: number
@@ -36,4 +36,12 @@ const looks: Reads[] = []
 effect(() => {
   const cache = cluster.value?.services.cache
   if (cache) allReads.value = recentReads(looks, cache.hits ?? 0, cache.misses ?? 0)
+})
+
+/** The share of the keys that Redis commands have looked up and found. */
+export const redisReads = signal(noReads)
+const redisLooks: Reads[] = []
+effect(() => {
+  const now = cluster.value
+  if (now) redisReads.value = recentReads(redisLooks, sumOverNodes(now, 'redis_hits') ?? 0, sumOverNodes(now, 'redis_misses') ?? 0)
 })

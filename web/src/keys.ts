@@ -14,7 +14,7 @@ export function switchLetters() {
 }
 
 export const places: Record<string, string> = {
-  o: 'overview', k: 'keys', l: 'locks', q: 'queues', c: 'cache', r: 'runs', s: 'streams',
+  o: 'overview', d: 'redis', k: 'keys', l: 'locks', q: 'queues', c: 'cache', r: 'runs', s: 'streams',
   n: 'nodes', g: 'groups', e: 'events', a: 'access',
 }
 

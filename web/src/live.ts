@@ -11,11 +11,19 @@ export interface Service {
   [count: string]: number | null
 }
 
-export interface Node {
+/** A count is missing if the node does not respond, or runs a release that does not report it. */
+export type NodeCounts = Partial<Record<
+  | 'state_bytes' | 'state_bytes_max' | 'disk_bytes' | 'disk_free_bytes' | 'disk_reserve_bytes' | 'evicted_keys'
+  | 'redis_hits' | 'redis_misses' | 'redis_clients' | 'redis_blocked' | 'redis_subscribers' | 'redis_channels', number>>
+
+export interface Node extends NodeCounts {
   id: number
   state: string
   alive: boolean
+  /** Why a live node is not ready; empty if it is. */
+  unready: string
   http: string
+  resp: string
   raft: string
   zone: string
   host: string
@@ -41,6 +49,12 @@ export interface Cluster {
   all: Service
   services: Record<string, Service>
   nodes: Record<string, Node>
+}
+
+/** null if no node reports the count. */
+export function sumOverNodes(cluster: Cluster, name: keyof NodeCounts): number | null {
+  const known = Object.values(cluster.nodes).flatMap((node) => node[name] ?? [])
+  return known.length ? known.reduce((a, b) => a + b) : null
 }
 
 export interface Event {

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scans the names and sizes of keys, and keeps the largest keys, the hottest keys and the sum of each prefix.
-import { ask, request } from './api'
-import { bytesOf, endOf, nameOf, toBase64 } from './keynames'
-import { after, folderOf, type Item } from './listing'
+import { request } from './api'
+import { bytesOf, nameOf } from './keynames'
+import { folderOf, scanPage } from './listing'
+import { encodeCommand } from './resp'
 
 export interface Measured {
   name: string
@@ -29,7 +30,6 @@ export interface Survey {
   next: Uint8Array | null
 }
 
-const pageSize = 1000
 const shown = 10
 
 export const top = <T>(rows: T[], by: (row: T) => number): T[] => rows.sort((a, b) => by(b) - by(a)).slice(0, shown)
@@ -40,7 +40,7 @@ export const newSurvey = (prefix: string): Survey =>
 /** Returns OBJECT FREQ of each key, or null if the keyspace has no LFU policy. */
 async function frequencies(names: Uint8Array[], keyspace: string, signal: AbortSignal): Promise<number[] | null> {
   if (!names.length) return []
-  const body = new Blob(names.flatMap((name) => [`*3\r\n$6\r\nOBJECT\r\n$4\r\nFREQ\r\n$${name.length}\r\n`, name.slice(), '\r\n']))
+  const body = new Blob(names.flatMap((name) => encodeCommand(['OBJECT', 'FREQ', name])))
   const response = await request('/v1/kv:commands', { method: 'POST', query: { keyspace }, body, signal })
   const replies = (await response.text()).split('\r\n', names.length)
   if (replies.some((reply) => reply.startsWith('-ERR'))) return null
@@ -50,13 +50,7 @@ async function frequencies(names: Uint8Array[], keyspace: string, signal: AbortS
 
 /** Adds the next page. If a request fails, the survey is unchanged. */
 export async function addPage(survey: Survey, prefix: string, keyspace: string, signal: AbortSignal) {
-  const end = endOf(bytesOf(prefix))
-  const page: { items: Item[]; resume?: string; resume_base64?: string } = await ask('/v1/kv:scan', {
-    method: 'POST',
-    query: { keyspace },
-    json: { start_base64: toBase64(survey.next!), ...(end && { end_base64: toBase64(end) }), limit: pageSize, keys_only: true },
-    signal,
-  })
+  const page = await scanPage({ start: survey.next!, prefix, keyspace }, signal)
   const names = page.items.map((item) => bytesOf(nameOf(item)))
   const counters = survey.hasFrequencies ? await frequencies(names, keyspace, signal) : null
   const keys = page.items.map((item, i) =>
@@ -71,5 +65,5 @@ export async function addPage(survey: Survey, prefix: string, keyspace: string, 
   survey.hasFrequencies = counters !== null
   survey.largest = top([...survey.largest, ...keys], (key) => key.bytes)
   survey.hottest = top([...survey.hottest, ...keys], (key) => key.heat)
-  survey.next = page.resume ?? page.resume_base64 ? after({ key: page.resume, key_base64: page.resume_base64 }) : null
+  survey.next = page.next
 }

@@ -139,7 +139,7 @@ test('the command in the footer prints the data of its view', async () => {
   })
   await send('/v1/queues/jobs/produce', { messages: [{ body: 'one' }] })
   const views = {
-    '/ui/keys': '', '/ui/locks': '', '/ui/queues': 'jobs', '/ui/queues/jobs': '1 waiting', '/ui/cache': '', '/ui/runs': 'nightly',
+    '/ui/redis': 'keyspace_hits', '/ui/keys': '', '/ui/locks': '', '/ui/queues': 'jobs', '/ui/queues/jobs': '1 waiting', '/ui/cache': '', '/ui/runs': 'nightly',
     '/ui/runs/nightly': 'parser', '/ui/streams': '', '/ui/nodes': '3 nodes', '/ui/groups': '', '/ui/events': 'Node 1 started', '/ui/access': '',
   }
   for (const [view, expected] of Object.entries(views)) {

@@ -57,10 +57,14 @@ async function act(name, command, verb, typed, result) {
   await confirm(command, verb, result)
 }
 
-test('the overview shows nodes, groups and the rate of each service, live', async () => {
+test('the overview shows the nodes, their addresses and limits, and the rate of each service, live', async () => {
   await open('/')
-  await page.getByText('All 5 groups have a leader.').waitFor()
+  await page.getByText('3 of 3 nodes are healthy.').waitFor()
   assert.equal(await page.locator('.nodes tbody tr').count(), 3)
+  const third = page.locator('.nodes tr', { hasText: `127.0.0.1:${cluster.nodes[2].resp}` })
+  await eventually(async () => /healthy .* [\d.]+ \w+ of [\d.]+ [MGT]B [\d.]+ \w+ of [\d.]+ [MGT]B/.test(await words(third)))
+  const shell = await page.getByRole('region', { name: 'Connect' }).getByText(/^redis-cli /).innerText()
+  assert.equal(cluster.shell(`${shell} ping`), 'PONG\n')
   const writing = setInterval(() => fetch(`${node.url}/v1/kv/load`, { method: 'PUT', body: 'x' }).catch(() => {}), 20)
   const rate = page.locator('.services tr', { hasText: 'Keys' }).locator('td').first()
   await eventually(async () => Number(await rate.innerText()) > 0)
@@ -100,8 +104,8 @@ test('the first minute of a node that has just started is one point of its histo
     changes: { second: noon, values: {} },
   }), async () => {
     await button('24 h').click()
-    // The chart spans only two hours, because the history is so short.
-    const expected = await page.evaluate((ends) => ends.map((end) => new Date(1000 * end).toTimeString().slice(0, 5)), [noon - 7200, noon - 60])
+    // The chart spans the chosen time, although the history is shorter.
+    const expected = await page.evaluate((ends) => ends.map((end) => new Date(1000 * end).toTimeString().slice(0, 5)), [noon - 86_400, noon - 60])
     const times = page.locator('.charts .times').first().locator('span')
     await eventually(async () => (await times.first().innerText()) === expected[0] && (await times.last().innerText()) === expected[1])
   })
@@ -178,7 +182,7 @@ test('keys: are shown as a tree by prefix, and an edit detects concurrent writes
   const items = Array.from({ length: 3000 }, (_, i) => ({ key: `user:${String(i).padStart(5, '0')}`, value: `{"id":${i}}` }))
   await node.ask('/v1/kv:put_many', { json: { items: [...items, { key: 'greeting', value: 'hello' }] } })
   await open('/ui/keys')
-  await row('user:').getByText('more than 200').waitFor()
+  await row('user:').getByText('3,000', { exact: true }).waitFor()
   await row('user:').getByRole('link').click()
   await row('user:00000').waitFor()
   assert.ok((await page.locator('main tbody tr').count()) < 150, 'only rows in sight are drawn')
@@ -247,8 +251,9 @@ test('keys: the slowest commands of all nodes, the hottest and largest keys, and
   const carts = Array.from({ length: 1200 }, (_, i) => `cart:{a}${1000 + i} 12345678`)
   redis(`MSET ${carts.join(' ')}`, 'SETRANGE page:big:1 9989 x', 'INCR visits', 'INCR visits')
   redis('CONFIG SET slowlog-log-slower-than 0', 'SLOWLOG RESET', 'SET page:home "\\xff"', 'CONFIG SET slowlog-log-slower-than 10000')
-  await open('/ui/keys/db3?usage=1')
+  await open('/ui/redis')
   await row('SET page:home %FF').getByText('node 3').waitFor()
+  await open('/ui/keys/db3?usage=1')
   await page.getByText('1,203 keys in db3').waitFor()
   assert.match(await words(first('Memory by prefix')), /cart: 1,200 /)
   assert.match(await words(first('Largest keys')), /page:big:1 string/)
@@ -410,7 +415,7 @@ test('queues: each partition is shown with its leader', async () => {
 
 test('cache: hit rates and states, by region and node', async () => {
   await open('/ui/cache')
-  await page.getByText('Nothing is cached.').waitFor()
+  await page.getByText('The cache API has no copies of values.').waitFor()
   await node.ask('/v1/caches/default/theme', { method: 'PUT', body: 'blue' })
   // The node that leads the group has the value anyway, the others keep a copy.
   // Keep reading, because a cached copy may expire on a busy machine.
@@ -699,7 +704,7 @@ test('nodes: a node can be added and removed, and the groups can be balanced', a
 
 test('keyboard: views, filter, rows, commands, search and help', async () => {
   await open('/')
-  await page.getByText('groups have a leader').waitFor()
+  await page.getByText('nodes are healthy').waitFor()
   await page.keyboard.press('g')
   await page.keyboard.press('q')
   await page.waitForURL('**/ui/queues')
@@ -741,13 +746,13 @@ test('commands are copied, also where the browser gives no clipboard: without TL
 
 test('the open page stays up to date when a leader is killed', async () => {
   await open('/')
-  await page.getByText('All 5 groups have a leader.').waitFor()
+  await page.getByText('3 of 3 nodes are healthy.').waitFor()
   const { groups } = await node.ask('/cluster/status')
   const victim = cluster.nodes.find((each) => each !== node && groups.some((group) => group.leader === each.number))
   await victim.kill()
   await page.getByText(`Node ${victim.number} does not respond.`).first().waitFor()
   await page.locator('.nodes tr', { hasText: /down for \d+ s/ }).waitFor()
-  await page.getByText('All 5 groups have a leader.').waitFor()
+  await page.getByText('2 of 3 nodes are healthy.').waitFor()
   await page.locator('.eventlist', { hasText: `Node ${victim.number} does not respond` }).waitFor()
   cluster.restart(victim)
   await page.getByText(`Node ${victim.number} responds again`).waitFor({ timeout: 40_000 })
@@ -766,7 +771,7 @@ test('without a majority, views are marked as stale and show only known facts', 
   await groups.getByText('5 groups have no leader.').waitFor()
   await groups.context().close()
   await open('/')
-  await page.getByText('5 of 5 groups have no leader: nodes 2 and 3 do not respond.').waitFor()
+  await page.getByText('The cluster is unavailable: nodes 2 and 3 do not respond.').waitFor()
   for (const title of ['Keys', 'Queues']) {
     const state = page.locator('.services tr', { hasText: title }).locator('td').last()
     await eventually(async () => (await state.innerText()) === '–')
@@ -780,7 +785,7 @@ test('without a majority, views are marked as stale and show only known facts', 
 
 test('the page keeps its data and shows their age when its node is killed', async () => {
   await open('/')
-  await page.getByText('All 5 groups have a leader.').waitFor()
+  await page.getByText('3 of 3 nodes are healthy.').waitFor()
   await node.kill()
   await page.getByText(/Node 1 does not respond\. Data is \d+ s old\./).waitFor()
   const other = page.getByRole('link', { name: 'Open node 2' })

@@ -91,16 +91,16 @@ test('many groups: their state travels compressed', async () => {
   assert.ok(packed.sent < plain.sent / 5, `${packed.sent} of ${plain.sent} bytes`)
 })
 
-test('many groups: several groups share a cell of the overview', async () => {
-  await opening('/', '.nodes .cells')()
-  await page.getByText(`All ${(groups + 1).toLocaleString('en')} groups have a leader.`).waitFor()
-  assert.ok((await page.locator('.nodes .cells > i').count()) <= 120)
+test('many groups: several groups share a cell of the grid', async () => {
+  await opening('/ui/groups', '.grid .cells')()
+  await page.getByText(`All ${(groups + 1).toLocaleString('en')} groups have a leader`).waitFor()
+  assert.ok((await page.locator('.grid .cells > i').count()) <= 120)
   await page.locator('nav li', { hasText: 'Keys' }).getByText(isSoak ? '1 M' : '20 k').first().waitFor()
 })
 
 test('many keys: are collapsed into a folder, and then loaded page by page', async (context) => {
   context.diagnostic(`opens in ${await isWithin(opensWithin, opening('/ui/keys', 'main tbody tr[data-row]'))}`)
-  await row('user:').getByText('more than 200').waitFor()
+  await row('user:').getByText('more than 10,000').waitFor()
   assert.deepEqual(await page.locator('main thead th').allInnerTexts(), ['Key', 'Keys'], 'no column is empty')
   await row('user:').getByRole('link').click()
   await row('user:0000000').waitFor()

@@ -26,6 +26,7 @@ after(async () => {
 // Maps the path of each view to a selector that matches once its data has loaded.
 const views = {
   '/': '.nodes tbody tr',
+  '/ui/redis': '.prompt',
   '/ui/keys': 'tbody tr',
   '/ui/keys?key=a': '.key .value',
   '/ui/locks': '.graph .box',

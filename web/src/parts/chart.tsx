@@ -76,10 +76,9 @@ function options(size: Size, label: (value: number) => string, onCursor: (index:
     plot.height > 100 && each(plot, (ctx, value, y, right) => {
       ctx.font = `${11 * devicePixelRatio}px Geist, sans-serif`
       ctx.textAlign = 'right'
-      ctx.lineWidth = 4 * devicePixelRatio
-      ctx.lineJoin = 'round'
-      ctx.strokeStyle = colour('--paper')
-      ctx.strokeText(label(value), right, y - 4 * devicePixelRatio)
+      const width = ctx.measureText(label(value)).width + 4 * devicePixelRatio
+      ctx.fillStyle = colour('--paper')
+      ctx.fillRect(right - width, y - 15 * devicePixelRatio, width, 14 * devicePixelRatio)
       ctx.fillStyle = colour('--ink3')
       ctx.fillText(label(value), right, y - 4 * devicePixelRatio)
     })
@@ -131,8 +130,8 @@ export function Chart({ title, brief, points, end, step, length, marks, format, 
         <strong>{text(format(value))}</strong>
       </figcaption>
       <div class="plot" aria-hidden="true">
-        <div class="canvas" ref={box} />
         <Marks marks={marks} begin={begin} end={end} />
+        <div class="canvas" ref={box} />
       </div>
       <div class="times" aria-hidden="true">
         {times.map((time) => (

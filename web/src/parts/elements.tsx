@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // One page of a list, set, sorted set, hash or stream.
-import { count } from '../format'
+import { count, prettyJson } from '../format'
 import { shownName } from '../keynames'
 
 interface Element {
@@ -30,7 +30,7 @@ export const typeName = (type = 'string') => (type === 'zset' ? 'sorted set' : t
 
 const textOf = (text?: string, base64?: string) => text ?? shownName(`\u0000${base64}`)
 const field = (element: Element) => textOf(element.field, element.field_base64)
-const value = (element: Element) => textOf(element.value, element.value_base64)
+const value = (element: Element) => prettyJson(element.value) ?? textOf(element.value, element.value_base64)
 
 type Cell = (element: Element, index: number) => string
 const columns: Record<Collection['type'], Record<string, Cell>> = {
@@ -52,7 +52,7 @@ export function Elements({ of, places, onPlaces }: { of: Collection; places: Pla
         <table aria-label="Elements">
           <thead><tr>{cells.map(([title]) => <th key={title}>{title}</th>)}</tr></thead>
           <tbody>
-            {of.elements.map((element, i) => <tr key={i}>{cells.map(([title, cell]) => <td key={title} class="mono">{cell(element, before + i)}</td>)}</tr>)}
+            {of.elements.map((element, i) => <tr key={i}>{cells.map(([title, cell]) => <td key={title} class={title === 'Id' ? 'mono id' : 'mono'}>{cell(element, before + i)}</td>)}</tr>)}
           </tbody>
         </table>
       </div>

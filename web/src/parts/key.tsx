@@ -4,9 +4,10 @@ import { signal } from '@preact/signals'
 import { useEffect, useState } from 'preact/hooks'
 import { ask, authorization, Refusal, request } from '../api'
 import { keyspaceFlag, valueWord } from '../commands'
-import { bytes, clock, count, duration, plural, quoted, text } from '../format'
+import { bytes, clock, count, duration, plural, prettyJson, quoted, text } from '../format'
 import { nameOf, pathOf, shownName, toBytes, type Coded } from '../keynames'
 import { Act, Command, type Action } from './action'
+import { ConsumerGroups } from './consumers'
 import { Elements, typeName, type Collection, type Place } from './elements'
 import { Refused } from './empty'
 import { seen, useFetched } from './fetched'
@@ -145,15 +146,6 @@ function hex(data: Uint8Array): string {
   return lines.join('\n') + (data.length > 4096 ? `\n… ${count(data.length - 4096)} more bytes` : '')
 }
 
-function pretty(value: string | undefined): string | null {
-  if (!value || !/^\s*[[{]/.test(value)) return null
-  try {
-    return JSON.stringify(JSON.parse(value), null, 2)
-  } catch {
-    return null
-  }
-}
-
 const firstPage: Place[] = [{ before: 0 }]
 
 export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
@@ -172,7 +164,7 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
   const changes = useChanges(keyspace, name, again)
   const [chosen, choose] = useState<Form | null>(null)
   const [draft, setDraft] = useState<{ text: string; modified: number } | null>(null)
-  const json = pretty(data?.value)
+  const json = prettyJson(data?.value)
   const form: Form = chosen ?? (data?.value === undefined ? 'hex' : json ? 'json' : 'text')
   const shown = !data ? '' : form === 'hex' ? hex(decoded(data)) : form === 'json' ? (json ?? data.value!) : (data.value ?? '')
   const flag = keyspaceFlag(keyspace)
@@ -202,6 +194,7 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
                 </div>
               )}
               {data.type ? <Elements key={data.places.length} of={data as Collection} places={data.places} onPlaces={turnTo} /> : <pre class="value" tabIndex={0} aria-label="Value">{shown}</pre>}
+              {data.type === 'stream' && <ConsumerGroups keyspace={keyspace} name={name} />}
               <div class="buttons">
                 {!data.type && <button class="button" disabled={data.value === undefined} onClick={() => setDraft({ text: form === 'json' ? shown : data.value!, modified: data.modified })}>Edit</button>}
                 <Act of={expiry(path, keyspace, name, again)} />

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Memory by prefix, the largest and the hottest keys of a keyspace, and the slowest commands of the cluster.
+// Memory by prefix, the largest and the hottest keys of a keyspace.
 import { useState } from 'preact/hooks'
-import { ask, notAllowed } from '../api'
 import { keyspaceFlag } from '../commands'
-import { bytes, count, latency, moment, percent, plural, quoted, text } from '../format'
+import { bytes, count, percent, plural, quoted, text } from '../format'
 import { shownName } from '../keynames'
 import { link } from '../router'
 import { addPage, newSurvey, top, type Measured } from '../usage'
@@ -81,39 +80,6 @@ export function Usage({ keyspace, prefix }: { keyspace: string; prefix: string }
           </div>
         </div>
       )}
-      <Section title="Slowest commands" note="from the SLOWLOG of each live node, in all keyspaces" />
-      {notAllowed() ? <p class="second">{notAllowed()}</p> : <SlowCommands />}
     </Page>
-  )
-}
-
-interface SlowLog {
-  node: number
-  commands?: { id: number; at_ms: number; duration_us: number; keyspace_id: number; client: string; words: string[] }[]
-}
-
-function SlowCommands() {
-  const { data, refusal } = useFetched<{ nodes: SlowLog[] }>((signal) => ask('/cluster/slowlog', { signal }), 5000, [])
-  const { data: spaces } = useFetched<{ keyspaces: { id: number; name: string }[] }>((signal) => ask('/v1/keyspaces', { query: { limit: 1000 }, signal }), 0, [])
-  if (!data) return refusal && <Refused refusal={refusal} />
-  return (
-    <>
-      {data.nodes.map(({ node, commands }) => !commands && <p key={node}><Warn>Node {node} has not sent its slow log.</Warn></p>)}
-      <Table
-        label="Slowest commands"
-        uneven
-        rows={top(data.nodes.flatMap(({ node, commands = [] }) => commands.map((command) => ({ ...command, node }))), (row) => row.duration_us)}
-        keyOf={(row) => `${row.node}-${row.id}`}
-        empty="No Redis command has been slow."
-        columns={[
-          { title: 'Command', class: 'grow', cell: (row) => <span class="mono cut" title={row.words.join(' ')}>{row.words.join(' ')}</span> },
-          { title: 'Duration', number: true, cell: (row) => text(latency(row.duration_us)) },
-          { title: 'Keyspace', wide: true, cell: (row) => spaces?.keyspaces.find(({ id }) => id === row.keyspace_id)?.name },
-          { title: 'Client', wide: true, cell: (row) => row.client },
-          { title: 'Sent to', wide: true, cell: (row) => `node ${row.node}` },
-          { title: 'Time', wide: true, cell: (row) => moment(row.at_ms) },
-        ]}
-      />
-    </>
   )
 }

@@ -95,7 +95,7 @@ function AllRegions() {
       title="Cache"
       command="quorate cache info default"
       aside={data && data.length > 0 && <span>{plural(data.length, 'region')}{reads.perSecond !== null && <>, {plural(Math.round(reads.perSecond), 'read')} per second</>}{delayed != null && <>; {plural(delayed, 'write')} waited until copies were dropped</>}</span>}
-      sentence={data && (data.length ? `${reads.rate} of the reads are answered from a node’s own memory.` : 'Nothing is cached.')}
+      sentence={data && (data.length ? `${reads.rate} of the reads are answered from a node’s own memory.` : 'The cache API has no copies of values.')}
     >
       {refusal && !data && <Refused refusal={refusal} />}
       {data && (
@@ -103,7 +103,7 @@ function AllRegions() {
           label="Regions"
           rows={data}
           keyOf={(region) => region.name}
-          empty={<Nothing text="No node has a copy of a value. The leader of a key needs none, because it has the value. Every other node keeps a copy of what it reads." command="quorate cache get default greeting" />}
+          empty={<Nothing text={<>This page shows the copies that nodes keep for reads through the cache API, such as CACHE.GET. A plain GET needs no copy; its hit rate is under <a href={link('redis')}>Redis</a>.</>} command="quorate cache get default greeting" />}
           columns={[
             { title: 'Region', class: 'half', cell: (region) => <a class="mono cut" href={link('cache', region.name)}>{region.name}</a> },
             { title: 'Hits', number: true, cell: (region) => <b>{recent(region.name).rate}</b> },

@@ -3,11 +3,13 @@ import { signal, type Signal } from '@preact/signals'
 import { useMemo } from 'preact/hooks'
 import { ask, notAllowed } from '../api'
 import { bytes, count, plural, text, unknown } from '../format'
+import { nodesOf } from '../health'
 import { cluster } from '../live'
 import { Act, type Action } from '../parts/action'
+import { Cells, groupColours } from '../parts/cells'
 import { Refused } from '../parts/empty'
 import { useFetched } from '../parts/fetched'
-import { Bad, Page, Warn } from '../parts/page'
+import { Bad, Legend, Page, Section, Warn } from '../parts/page'
 import { Filter, Table, shown } from '../parts/table'
 import { filter, link, route } from '../router'
 
@@ -103,6 +105,14 @@ export default function Groups() {
       }
     >
       {refusal && !data && <Refused refusal={refusal} />}
+      {now && (
+        <>
+          <Section title="By node" note={<Legend of={groupColours} />} />
+          <dl class="card pad grid">
+            {nodesOf(now).map((node) => <div key={node.id}><dt>Node {node.id}</dt><dd><Cells of={node} /></dd></div>)}
+          </dl>
+        </>
+      )}
       {data && (
         <>
           <Filter value={wanted} onChange={(value) => filter('node', value)} placeholder="Filter by node" note={`${shown(rows.length, all.length, 'groups')}, problems first`} />

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-import { useCallback, useEffect, useRef, useState } from 'preact/hooks'
+import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { ask, session } from '../api'
 import { bytes, count, duration, plural, text } from '../format'
-import { shownName } from '../keynames'
-import { more, start, type Level, type Row } from '../listing'
+import { compileGlob, literalPrefix } from '../glob'
+import { bytesOf, nameOf, shownName } from '../keynames'
+import { more, scannedMax, scanPrefix, start, type Item, type Level, type Listing, type Row } from '../listing'
 import { KeyPanel, newKey, removeAll } from '../parts/key'
 import { Act } from '../parts/action'
 import { typeName } from '../parts/elements'
@@ -25,14 +26,32 @@ interface Keyspace {
   bytes_max: number | null
 }
 
-function useLevel(prefix: string, keyspace: string, flat: boolean, turn: number) {
+const types = ['string', 'list', 'hash', 'set', 'zset', 'stream']
+
+/** A search among more keys loads the cluster, so the user must ask for it. */
+const searchedAtOnce = 100_000
+
+function filtered(listing: Listing, pattern: string, type: string): Listing {
+  if (!pattern && !type) return listing
+  const matchesName = compileGlob(pattern || '*')
+  const literal = literalPrefix(pattern)
+  return {
+    ...listing,
+    prefix: literal.startsWith(listing.prefix) ? literal : listing.prefix,
+    flat: true,
+    matches: (item: Item) => (!type || (item.type ?? 'string') === type) && matchesName(bytesOf(nameOf(item))),
+  }
+}
+
+function useLevel(listing: Listing, turn: number) {
+  const [searchedMax, setSearchedMax] = useState(searchedAtOnce)
   const [level, setLevel] = useState<Level | null>(null)
   const [refusal, refuse] = useState<Refusal | null>(null)
   const busy = useRef<AbortController | null>(null)
   const load = useCallback(async (from: Level) => {
     const mine = (busy.current = new AbortController())
     try {
-      const loaded = await more(from, prefix, keyspace, flat, mine.signal)
+      const loaded = await more(from, listing, mine.signal)
       if (mine.signal.aborted) return
       setLevel(loaded)
       refuse(null)
@@ -43,15 +62,29 @@ function useLevel(prefix: string, keyspace: string, flat: boolean, turn: number)
       if (refusal.status === 403) setLevel(null)
     }
     busy.current = null
-  }, [prefix, keyspace, flat])
+  }, [listing])
   useEffect(() => {
-    void load(start(prefix))
+    setSearchedMax(searchedAtOnce)
+    void load(start(listing.prefix))
     return () => busy.current?.abort()
   }, [load, turn])
+  const isPaused = Boolean(listing.matches && level?.next && level.scanned >= searchedMax)
   const onEnd = useCallback(() => {
-    if (level?.next && !busy.current) void load(level)
-  }, [level, load])
-  return { level, refusal, onEnd }
+    if (level?.next && !isPaused && !busy.current) void load(level)
+  }, [level, load, isPaused])
+  return { level, refusal, onEnd, resume: isPaused ? () => setSearchedMax(Infinity) : null }
+}
+
+/** Folders are counted one after the other, because a screen can show dozens of large ones. */
+let counting: Promise<unknown> = Promise.resolve()
+
+function FolderSize({ prefix, keyspace, turn }: { prefix: string; keyspace: string; turn: number }) {
+  const { data } = useFetched((signal) => {
+    const counted = counting.then(() => scanPrefix(prefix, keyspace, signal)).then(({ items, isComplete }) => ({ keys: items.length, isComplete }))
+    counting = counted.catch(() => {})
+    return counted
+  }, 0, [prefix, keyspace, turn])
+  return data?.isComplete ? <>{count(data.keys)}</> : <span class="second">{data ? `more than ${count(scannedMax)}` : '…'}</span>
 }
 
 export default function Keys() {
@@ -68,7 +101,10 @@ function Tree() {
   const flat = query.has('flat')
   const [turn, setTurn] = useState(0)
   const again = useCallback(() => setTurn((before) => before + 1), [])
-  const { level, refusal, onEnd } = useLevel(prefix, keyspace, flat, turn)
+  const pattern = query.get('pattern') ?? ''
+  const type = query.get('type') ?? ''
+  const listing = useMemo(() => filtered({ prefix, keyspace, flat }, pattern, type), [prefix, keyspace, flat, pattern, type])
+  const { level, refusal, onEnd, resume } = useLevel(listing, turn)
   const { data: space, refusal: notCounted } = useFetched<Keyspace>((signal) => ask(`/v1/keyspaces/${encodeURIComponent(keyspace)}`, { signal }), 2000, [keyspace, turn])
   const { data: spaces } = useFetched<{ keyspaces: Keyspace[] }>((signal) => ask('/v1/keyspaces', { query: { limit: 1000 }, signal }), 0, [turn])
   const { controlled, administers } = session.value
@@ -76,7 +112,7 @@ function Tree() {
     async (signal) => (controlled && !administers && keyspace === 'default' ? ask('/access/self', { query: { service: 'kv', prefix }, signal }) : { may: ['write'] }), 0, [keyspace, prefix])
   const notWritten = rights && !rights.may.includes('write') && (prefix ? `Needs the right to write ${prefix}` : 'Type a prefix that you may write.')
   const to = (change: Record<string, string | undefined>) =>
-    link('keys', keyspace, { prefix, flat: flat ? '1' : undefined, ...change })
+    link('keys', keyspace, { prefix, pattern, type, flat: flat ? '1' : undefined, ...change })
   const flag = keyspaceFlag(keyspace)
   const rows = level?.rows ?? []
   return (
@@ -104,26 +140,48 @@ function Tree() {
         value={prefix}
         onChange={(value) => go(to({ prefix: value, key: undefined }), true)}
         placeholder="Type a prefix"
-        note={
+        note={listing.matches ? level && (
+          <>
+            {plural(rows.length, 'match', 'matches')}{level.next && ` among the first ${plural(level.scanned, 'key')}`}
+            {resume && <> <button class="link" onClick={resume}>Search all keys</button></>}
+          </>
+        ) : (
           <>
             {level && (level.next ? `first ${plural(rows.length, 'row')}, more below` : plural(rows.length, 'row'))}
             {level && ' · '}<a href={to({ flat: flat ? undefined : '1' })}>{flat ? 'Show as a tree' : 'Show as a list'}</a>
             {prefix && rows.length > 0 && <> <Act label="Delete all…" of={removeAll(keyspace, prefix, again)} disabled={notWritten ? '' : undefined} /></>}
           </>
-        }
-      />
+        )}
+      >
+        <input
+          class="pattern"
+          aria-label="Pattern"
+          placeholder="Pattern, such as user:*:cart"
+          value={pattern}
+          onInput={(event) => go(to({ pattern: event.currentTarget.value, key: undefined }), true)}
+          spellcheck={false}
+          autocapitalize="off"
+          autocomplete="off"
+        />
+        <select aria-label="Type of the keys" value={type} onChange={(event) => go(to({ type: event.currentTarget.value, key: undefined }), true)}>
+          <option value="">all types</option>
+          {types.map((name) => <option key={name} value={name}>{typeName(name)}</option>)}
+        </select>
+      </Filter>
       {refusal && <Refused refusal={refusal} listed="keys" />}
       <div class={selected ? 'columns keyspace' : ''}>
         {level && (
           <Table<Row>
             label="Keys"
             rows={rows}
-            total={level.next ? Number(space?.keys ?? rows.length) : rows.length}
+            total={level.next && !listing.matches ? Number(space?.keys ?? rows.length) : rows.length}
             keyOf={(row) => row.name}
             selected={(row) => row.name === selected}
             onEnd={onEnd}
             empty={
-              prefix ? (
+              listing.matches ? (
+                <Nothing text={level.next ? 'No key matches so far.' : 'No key matches.'}><a href={to({ pattern: undefined, type: undefined })}>Clear the filter</a></Nothing>
+              ) : prefix ? (
                 <Nothing text={<>No key starts with <b class="mono">{prefix}</b>.</>}><a href={to({ prefix: undefined })}>Clear the filter</a></Nothing>
               ) : (
                 <Nothing text="There are no keys." command={`quorate kv put greeting hello${flag}`} />
@@ -133,14 +191,14 @@ function Tree() {
               {
                 title: 'Key',
                 class: 'grow',
-                cell: (row) => (
+                cell: (row: Row) => (
                   <a class="mono cut" href={row.folder ? to({ prefix: row.name, key: undefined }) : to({ key: row.name })}>{shownName(row.name)}{row.folder && <span class="second">…</span>}</a>
                 ),
               },
-              ...(rows.some((row) => row.folder) ? [{ title: 'Keys', number: true, cell: (row: Row) => (row.folder ? (row.keys === null ? <span class="second">more than 200</span> : count(row.keys)) : '') }] : []),
+              ...(rows.some((row) => row.folder) ? [{ title: 'Keys', number: true, cell: (row: Row) => (row.folder ? (row.keys === null ? <FolderSize prefix={row.name} keyspace={keyspace} turn={turn} /> : count(row.keys)) : '') }] : []),
               ...(rows.some((row) => !row.folder && row.item.type) ? ofCollections : []),
               ...(rows.some((row) => !row.folder) ? ofKeys : []),
-            ]}
+            ].filter((column: Column<Row>) => !(selected && column.wide))}
           />
         )}
         {selected && <KeyPanel key={`${keyspace}/${selected}`} keyspace={keyspace} name={selected} onGone={() => (again(), go(to({ key: undefined }), true))} onChange={again} close={to({ key: undefined })} />}

@@ -2,17 +2,20 @@
 import { useSignal } from '@preact/signals'
 import { ask, notAllowed } from '../api'
 import { bytes, count, duration, latency, plural, text, unknown } from '../format'
-import { isBehind, nodesOf, sentence } from '../health'
+import { diskOf, isBehind, memoryOf, nodesOf, problemOf, sentence } from '../health'
 import { cluster, type Node } from '../live'
 import { Act, type Action } from '../parts/action'
+import { capacityText, Disk, Memory } from '../parts/capacity'
 import { Cells, groupColours } from '../parts/cells'
 import { Fact } from '../parts/fact'
 import { Amount, Bad, Legend, Page, Section, Warn } from '../parts/page'
 import { Table } from '../parts/table'
 import { link, route } from '../router'
 
-const stateOf = (node: Node) =>
-  !node.alive ? <Warn>does not respond</Warn> : isBehind(node) ? <Warn>behind</Warn> : node.state === 'active' ? 'active' : <Warn>{node.state}</Warn>
+function stateOf(node: Node) {
+  const problem = problemOf(node) || (node.state === 'active' ? '' : node.state)
+  return problem ? <Warn>{problem}</Warn> : 'healthy'
+}
 
 interface Changed {
   replicas_to_move: number
@@ -62,15 +65,16 @@ export default function Nodes() {
         keyOf={(node) => String(node.id)}
         columns={[
           { title: 'Node', class: 'narrow', cell: (node) => <a href={link('nodes', String(node.id))}><b>{node.id}</b></a> },
-          { title: 'Address', cell: (node) => <span class="mono">{node.http || node.raft}</span> },
+          { title: 'HTTP', cell: (node) => <span class="mono">{node.http || unknown}</span> },
+          { title: 'Redis', wide: true, cell: (node) => <span class="mono">{node.resp || unknown}</span> },
           { title: 'State', cell: stateOf },
-          { title: 'Zone and host', wide: true, class: 'spare', cell: (node) => siteOf(node) || <span class="faint">{unknown}</span> },
+          ...(nodes.some(siteOf) ? [{ title: 'Zone and host', wide: true, class: 'spare', cell: siteOf }] : []),
           { title: 'Leads', number: true, cell: (node) => count(node.leads) },
-          { title: 'Replicas', number: true, wide: true, cell: (node) => count(node.replicas) },
           { title: 'Lag', number: true, wide: true, cell: (node) => <Amount of={node.lag == null ? [unknown, ''] : [count(node.lag), 'ms']} class={isBehind(node) ? 'warn' : ''} /> },
           { title: 'Disk sync, p99', number: true, wide: true, cell: (node) => <Amount of={latency(node.sync)} /> },
           { title: 'CPU', number: true, wide: true, cell: (node) => <Amount of={node.cpu == null ? [unknown, ''] : [count(node.cpu), '%']} /> },
-          { title: 'Memory', number: true, wide: true, cell: (node) => <Amount of={bytes(node.memory)} /> },
+          { title: 'Memory for data', wide: true, cell: (node) => <Memory node={node} /> },
+          { title: 'Disk', wide: true, cell: (node) => <Disk node={node} /> },
           { title: 'Version', wide: true, class: 'spare', cell: (node) => node.version ?? unknown },
         ]}
       />
@@ -117,6 +121,7 @@ function OneNode({ node }: { node: Node }) {
       aside={<Act of={removal(node)} disabled={notAllowed()} />}
       sentence={
         !node.alive ? <><Warn>Node {node.id} does not respond.</Warn> {lost ? <Bad>{plural(lost, 'group')} {lost === 1 ? 'has' : 'have'} no leader.</Bad> : 'The other nodes go on without it.'}</>
+        : node.unready ? <Warn>Node {node.id} is not ready: {node.unready}.</Warn>
         : isBehind(node) ? <>Node {node.id} is <Warn>{duration(node.lag)} behind</Warn>. Its disk needs {text(latency(node.sync))} for a sync.</>
         : `Node ${node.id} has everything that its leaders have.`
       }
@@ -127,13 +132,16 @@ function OneNode({ node }: { node: Node }) {
         <Fact title="Leads" value={plural(node.leads, 'group')} />
         <Fact title="Replicas" value={count(node.replicas)} />
         <Fact title="CPU" value={node.cpu == null ? unknown : `${node.cpu} %`} />
-        <Fact title="Memory" value={text(bytes(node.memory))} />
+        <Fact title="Resident memory" value={text(bytes(node.memory))} />
+        <Fact title="Memory for data" value={capacityText(memoryOf(node))} />
+        <Fact title="Disk" value={capacityText(diskOf(node))} />
         <Fact title="Disk sync, p99" value={text(latency(node.sync))} />
       </dl>
       <Section title="Groups" note={<Legend of={groupColours} />} aside={<a href={link('groups', '', { node: String(node.id) })}>List them</a>} />
       <div class="card pad"><Cells of={node} /></div>
       <Section title="Addresses" />
       <dl class="card facts">
+        <Fact title="Redis" value={node.resp || unknown} />
         <Fact title="HTTP" value={node.http || unknown} />
         <Fact title="Between nodes" value={node.raft} />
         <Fact title="Zone and host" value={siteOf(node) || unknown} />

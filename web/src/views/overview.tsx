@@ -1,30 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
 import { signal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
+import { redisCli, redisUrl } from '../addresses'
 import { ask } from '../api'
 import { bytes, count, duration, latency, plural, short, text, unknown } from '../format'
-import { isBehind, longWaitMillis, nodesOf, sentence } from '../health'
+import { longWaitMillis, nodesOf, problemOf, sentence } from '../health'
 import { allReads } from '../hits'
-import { cluster, events, minutes, node, seconds, type Cluster, type Node, type Service } from '../live'
-import { Cells, groupColours } from '../parts/cells'
+import { copy } from '../keys'
+import { cluster, events, minutes, node, seconds, type Cluster, type Event, type Node, type Service } from '../live'
+import { Disk, Memory } from '../parts/capacity'
 import { Chart, Spark } from '../parts/chart'
 import { EventList } from '../parts/events'
 import { useFetched } from '../parts/fetched'
-import { Amount, Bad, Legend, Page, Section, Warn } from '../parts/page'
+import { Amount, Bad, Page, Section, Warn } from '../parts/page'
+import { RedisFacts } from '../parts/redis'
 import { link } from '../router'
 import type { Lock } from '../waits'
 
 const spans = [
+  { name: '2 min', data: seconds, length: 120 },
   { name: '10 min', data: seconds, length: 600 },
   { name: '1 h', data: minutes, length: 60 },
   { name: '24 h', data: minutes, length: 1440 },
 ] as const
-const span = signal(0)
+const chosenSpan = signal<number | null>(null)
 
-const marked = new Set(['leader', 'down', 'leaderless', 'behind'])
+/** A cluster that has just started would fill little of a chart of ten minutes. */
+const usualSpan = () => ((seconds.value?.services.all?.rate.length ?? 0) <= spans[0].length ? 0 : 1)
+const span = () => chosenSpan.value ?? usualSpan()
 
-/** Of a cluster that has just begun, a shorter time is shown, or there would be little to see. */
-const widthOf = (known: number, length: number) => [120, 300].find((less) => known <= less && less < length) ?? length
+/** The first election of a group has no previous leader, and so no detail. */
+const isMarked = ({ kind, detail }: Event) => (kind === 'leader' ? detail !== '' : ['down', 'leaderless', 'behind'].includes(kind))
 
 export function Overview() {
   const now = cluster.value
@@ -42,7 +48,7 @@ export function Overview() {
           </span>
           <div class="choice wide" role="group" aria-label="Time span">
             {spans.map(({ name }, i) => (
-              <button key={name} aria-pressed={span.value === i} onClick={() => (span.value = i)}>
+              <button key={name} aria-pressed={span() === i} onClick={() => (chosenSpan.value = i)}>
                 {name}
               </button>
             ))}
@@ -50,18 +56,23 @@ export function Overview() {
         </>
       }
     >
+      <div class="columns lead">
+        <Nodes nodes={nodesOf(now)} />
+        <Connect now={now} />
+      </div>
       <div class="columns">
         <div>
           <Charts now={now} />
+          <Section title="Redis" aside={<a href={link('redis')}>Prompt and slow log</a>} />
+          <RedisFacts now={now} />
           <Services now={now} />
-          <Nodes nodes={nodesOf(now)} />
         </div>
         <aside class="card events" aria-label="Events">
           <div class="head">
             <h2>Events</h2>
             <a href={link('events')}>All events</a>
           </div>
-          <EventList events={events.value.slice(0, 200)} most={12} />
+          <EventList events={events.value.filter(({ kind }) => kind !== 'leader').slice(0, 200)} most={12} />
         </aside>
       </div>
     </Page>
@@ -69,14 +80,13 @@ export function Overview() {
 }
 
 function Charts({ now }: { now: Cluster }) {
-  const { data, length: longest } = spans[span.value]!
+  const { data, length } = spans[span()]!
   const line = data.value?.services.all
-  const length = widthOf(line?.rate.length ?? 0, longest)
   const shared = {
     end: data.value?.end ?? 0,
     step: data.value?.step ?? 1,
     length,
-    marks: events.value.filter((event) => marked.has(event.kind)),
+    marks: events.value.filter(isMarked).map((event) => (event.kind === 'leader' ? { ...event, title: 'New leader' } : event)),
   }
   return (
     <div class="card charts">
@@ -147,7 +157,7 @@ const isKnown = (service: Service, now: Cluster) =>
 const titles: Record<string, string> = { keys: 'Keys', locks: 'Locks', queues: 'Queues', cache: 'Cache', runs: 'Runs', streams: 'Streams' }
 
 function Services({ now }: { now: Cluster }) {
-  const length = widthOf(seconds.value?.services.all?.rate.length ?? 0, 600)
+  const { length } = spans[usualSpan()]
   const rows = Object.keys(titles).flatMap((name) => (now.services[name] ? [[name, now.services[name]] as const] : []))
   return (
     <>
@@ -196,49 +206,63 @@ function Silent({ node }: { node: Node }) {
 }
 
 function Nodes({ nodes }: { nodes: Node[] }) {
+  const health = (node: Node) => (problemOf(node) ? <Warn>{problemOf(node)}</Warn> : 'healthy')
   return (
-    <>
-      <Section title="Nodes" note={<Legend of={groupColours} />} />
-      <div class="card">
-        <table class="plain nodes">
-          <thead>
-            <tr>
-              <th>Node</th>
-              <th>Address</th>
-              <th class="wide">Groups</th>
-              <th class="num">Leads</th>
-              <th class="num">Lag</th>
-              <th class="num">CPU</th>
-              <th class="num wide">Memory</th>
+    <div class="card">
+      <table class="plain nodes" aria-label="Nodes">
+        <thead>
+          <tr>
+            <th>Node</th>
+            <th>Health</th>
+            <th class="wide">Redis</th>
+            <th class="wide">HTTP</th>
+            <th>Memory for data</th>
+            <th>Disk</th>
+            <th class="num spare">CPU</th>
+          </tr>
+        </thead>
+        <tbody>
+          {nodes.map((node) => (
+            <tr key={node.id}>
+              <th scope="row">
+                <a href={link('nodes', String(node.id))}>{node.id}</a>
+              </th>
+              <td>{node.alive || node.state === 'joining' ? health(node) : <Silent node={node} />}</td>
+              <td class="mono wide">{node.resp || unknown}</td>
+              <td class="mono wide">{node.http || unknown}</td>
+              <td><Memory node={node} /></td>
+              <td><Disk node={node} /></td>
+              <td class="num spare">
+                <Amount of={node.cpu == null ? [unknown, ''] : [count(node.cpu), '%']} class={(node.cpu ?? 0) >= 85 ? 'warn' : ''} />
+              </td>
             </tr>
-          </thead>
-          <tbody>
-            {nodes.map((node) => (
-              <tr key={node.id}>
-                <th scope="row">
-                  <a href={link('nodes', String(node.id))}>{node.id}</a>
-                </th>
-                <td class="mono">{node.http || node.raft}</td>
-                <td class="wide groups"><Cells of={node} /></td>
-                <td class="num">{count(node.leads)}</td>
-                {node.alive ? (
-                  <>
-                    <td class="num">
-                      <Amount of={[count(node.lag), 'ms']} class={isBehind(node) ? 'warn' : ''} />
-                    </td>
-                    <td class="num">
-                      <Amount of={[count(node.cpu), '%']} class={(node.cpu ?? 0) >= 85 ? 'warn' : ''} />
-                    </td>
-                    <td class="num wide"><Amount of={bytes(node.memory)} /></td>
-                  </>
-                ) : (
-                  <td class="num" colSpan={3}><Silent node={node} /></td>
-                )}
-              </tr>
-            ))}
-          </tbody>
-        </table>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  )
+}
+
+function Connect({ now }: { now: Cluster }) {
+  const redis = now.nodes[node.value]?.resp || nodesOf(now).find((row) => row.alive && row.resp)?.resp
+  const ways = {
+    ...(redis && { 'Redis URL': redisUrl(redis), 'Redis shell': redisCli(redis) }),
+    HTTP: location.origin,
+  }
+  return (
+    <section class="card connect" aria-label="Connect">
+      <div class="head">
+        <h2>Connect to any node</h2>
+        <a href={link('redis')}>Run a command</a>
       </div>
-    </>
+      <dl>
+        {Object.entries(ways).map(([title, way]) => (
+          <div key={title}>
+            <dt>{title}</dt>
+            <dd><code>{way}</code> <button class="link" aria-label={`Copy: ${title}`} onClick={() => copy(way)}>Copy</button></dd>
+          </div>
+        ))}
+      </dl>
+    </section>
   )
 }

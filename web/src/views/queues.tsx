@@ -6,6 +6,7 @@ import { valueWord } from '../commands'
 import { bytes, count, duration, moment, plural, quoted, short, text, unknown, type Maybe, type Quantity } from '../format'
 import { Act, type Action } from '../parts/action'
 import { Chart } from '../parts/chart'
+import { RedisCollections } from '../parts/collections'
 import { Nothing, Refused } from '../parts/empty'
 import { Fact } from '../parts/fact'
 import { useFetched } from '../parts/fetched'
@@ -88,7 +89,7 @@ function AllQueues() {
       aside={data && <span>{count(sum('waiting'))} ready, {count(sum('in_flight'))} in flight, {text(bytes(sum('bytes')))}</span>}
       sentence={data && (dead.length
         ? <><Warn>{plural(sum('dead'), 'dead message')}</Warn> in {dead.length === 1 ? <span class="named">{dead[0]!.name}</span> : plural(dead.length, 'queue')}.</>
-        : rows.length ? 'No queue has dead messages.' : 'There are no queues.')}
+        : rows.length ? 'No queue has dead messages.' : 'The queue API has no queues.')}
     >
       {(data || refusal) && <Filter value={prefix} onChange={(value) => filter('prefix', value)} placeholder="Filter by prefix" note={data && `${plural(rows.length, 'queue')}${data.more ? ' and more' : ''}, problems first`} />}
       {refusal && !data && <Refused refusal={refusal} listed="queues" />}
@@ -118,6 +119,7 @@ function AllQueues() {
           ]}
         />
       )}
+      {data && <RedisCollections type="list" note="Celery, Sidekiq, BullMQ and similar libraries do not use the queues above. They keep their jobs in Redis keys." />}
     </Page>
   )
 }

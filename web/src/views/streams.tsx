@@ -2,6 +2,7 @@
 import { useMemo } from 'preact/hooks'
 import { ask } from '../api'
 import { count, duration, moment, plural, quoted, unknown } from '../format'
+import { RedisCollections } from '../parts/collections'
 import { Nothing, Refused } from '../parts/empty'
 import { useFetched } from '../parts/fetched'
 import { every, idOf, isSlow, OneJob, remember, usualPool, type Job } from '../parts/job'
@@ -98,6 +99,7 @@ function AllJobs() {
           />
         </>
       )}
+      {data && <RedisCollections type="stream" note="A Redis stream (XADD) is a key, not a job. Open one to see its entries and consumer groups." />}
     </Page>
   )
 }
