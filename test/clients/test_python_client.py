@@ -7,6 +7,7 @@ import pathlib
 import re
 import signal
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -19,7 +20,7 @@ sys.path.insert(0, str(PACKAGE))
 import quorate  # noqa: E402  (it is found by the line above)
 
 
-from cluster import STEADY, Cluster  # noqa: E402
+from cluster import BINARY, STEADY, Cluster  # noqa: E402
 from locking import nodes_of  # noqa: E402
 
 
@@ -409,3 +410,37 @@ def test_the_readme_uses_only_names_that_the_package_has():
         for name in {each.attr for each in ast.walk(tree) if isinstance(each, ast.Attribute)
                      and isinstance(each.value, ast.Name) and each.value.id == "db"}:
             assert hasattr(quorate.Client, name), name
+
+
+def test_the_environment_gives_defaults_and_arguments_win(directory, tmp_path, monkeypatch):
+    token, certs = tmp_path / "root.token", tmp_path / "certs"
+    token.write_text("r" * 48 + "\n")
+    token.chmod(0o600)
+    subprocess.run([BINARY, "certs", "node", "1", "--dir", certs], check=True, capture_output=True)
+    settings = {"tls.directory": str(certs), "access.control": True,
+                "access.root_token_file": str(token)}
+    with Cluster(directory, count=1, settings=settings) as made:
+        made.nodes[1].start()
+        address = f"127.0.0.1:{made.nodes[1].http}"
+        monkeypatch.setenv("QUORATE_NODES", address)
+        monkeypatch.setenv("QUORATE_TOKEN", f"@{token}")
+        monkeypatch.setenv("QUORATE_TLS_AUTHORITY", str(certs / "ca.pem"))
+        with quorate.Client(timeout=60) as db, quorate.Queue("jobs", timeout=60) as jobs:
+            db.put("k", "v")
+            jobs.produce("one")
+        assert subprocess.check_output([BINARY, "kv", "get", "k"]).strip() == b"v"
+        for wrong in ({"token": "qt_wrong"}, {"user": "nobody", "password": "x"}):
+            with quorate.Client(**wrong) as db, pytest.raises(quorate.Unauthenticated):
+                db.get("k")
+        for name in ("NODES", "TOKEN", "TLS_AUTHORITY"):
+            monkeypatch.setenv(f"QUORATE_{name}", "@wrong")
+        with quorate.Client(address, token="r" * 48, authority=str(certs / "ca.pem")) as db:
+            assert db.get("k").text == "v"
+
+
+def test_an_explicit_plain_address_wins_over_the_authority_variable(shared, monkeypatch):
+    monkeypatch.setenv("QUORATE_TLS_AUTHORITY", "/nowhere/ca.pem")
+    address = f"127.0.0.1:{shared.nodes[1].http}"
+    for nodes, options in ((f"http://{address}", {}), (address, {"tls": False})):
+        with quorate.Client(nodes, timeout=30, **options) as db:
+            assert db.get("absent") is None

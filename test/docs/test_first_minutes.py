@@ -3,6 +3,7 @@
 import fcntl
 import json
 import os
+import pathlib
 import re
 import shutil
 import signal
@@ -74,6 +75,26 @@ def test_a_usage_error_goes_to_stderr_and_exits_with_2(words):
 
 def test_version_prints_the_release_number():
     assert re.fullmatch(rb"quorate \d+\.\d+\.\d+\S*\n", run("version").stdout)
+
+
+def test_every_program_prints_the_same_version():
+    expected = run("version").stdout.split()[1]
+    for program in pathlib.Path(BINARY).parent.glob("quorate*"):
+        if program.is_file() and not program.suffix and "test" not in program.name:
+            printed = subprocess.check_output([program, "--version"], timeout=60)
+            assert printed.split() == [program.name.encode(), expected]
+
+
+def test_kv_export_names_the_keyspaces_that_it_leaves_out(directory):
+    with Cluster(directory, count=1) as made:
+        node = "--node", f"127.0.0.1:{made.start().nodes[1].http}"
+        assert run("kv", "put", "k", "v", "--keyspace", "db3", *node).returncode == 0
+        assert run("kv", "export", "--format", "resp", *node).stderr == b""
+        assert run("keyspace", "create", "shop", *node).returncode == 0
+        done = run("kv", "export", "--format", "resp", *node)
+        assert done.returncode == 0 and b"leaves out the keyspace shop;" in done.stderr
+        assert b"shop" not in done.stdout
+        assert run("kv", "export", "--keyspace", "shop", *node).stderr == b""
 
 
 def test_kv_puts_gets_and_deletes_a_key(kv):

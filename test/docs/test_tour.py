@@ -46,6 +46,9 @@ def test_the_tour_kills_a_node_and_loses_nothing(place):
     acknowledged = re.search(r"killed node [123]; (\d+) increments acknowledged", done.stdout)[1]
     assert f"$ quorate kv get tour/counter\n    {acknowledged}\n" in done.stdout
     assert "\033" not in done.stdout
+    # The first and the last table show that each node is alive, is ready and may stop.
+    healthy = re.findall(r"^ +[123]\*? +active +yes +yes +yes .* \d+\.\d+\.\d+", done.stdout, re.M)
+    assert len(healthy) == 6, done.stdout
     assert not servers_of(place)
 
 

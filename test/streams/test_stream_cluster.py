@@ -117,6 +117,24 @@ def read_results(cluster):
     return hot, sorted(dear)
 
 
+def test_a_worker_finds_its_cluster_through_the_variables(tmp_path, directory, monkeypatch):
+    token = tmp_path / "root.token"
+    token.write_text("r" * 48 + "\n")
+    token.chmod(0o600)
+    settings = {"access.control": True, "access.root_token_file": str(token)}
+    with Cluster(directory, count=1, settings=settings) as cluster, \
+            Workers(cluster, tmp_path) as workers:
+        cluster.nodes[1].start()
+        wait_until(cluster.nodes[1].ready)
+        monkeypatch.setenv("QUORATE_TOKEN", f"@{token}")
+        monkeypatch.setenv("QUORATE_NODES", f"127.0.0.1:1,127.0.0.1:{cluster.nodes[1].http}")
+        workers.running.append(subprocess.Popen([BINARY, "stream", "worker", "--name", "found"]))
+        monkeypatch.setenv("QUORATE_NODES", "127.0.0.1:1")
+        workers.start("--name", "explicit")
+        wait_until(lambda: all(name in quorate(cluster, "workers").stdout
+                               for name in ("found", "explicit")))
+
+
 @pytest.mark.parametrize("kills", [pytest.param(0, marks=pytest.mark.soak), 6])
 def test_results_are_the_same_whichever_process_is_killed(tmp_path, directory, keep, kills):
     events = 30_000

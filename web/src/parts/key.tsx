@@ -193,8 +193,8 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
                   ))}
                 </div>
               )}
+              {data.type === 'stream' && <><ConsumerGroups keyspace={keyspace} name={name} /><h3>Entries</h3></>}
               {data.type ? <Elements key={data.places.length} of={data as Collection} places={data.places} onPlaces={turnTo} /> : <pre class="value" tabIndex={0} aria-label="Value">{shown}</pre>}
-              {data.type === 'stream' && <ConsumerGroups keyspace={keyspace} name={name} />}
               <div class="buttons">
                 {!data.type && <button class="button" disabled={data.value === undefined} onClick={() => setDraft({ text: form === 'json' ? shown : data.value!, modified: data.modified })}>Edit</button>}
                 <Act of={expiry(path, keyspace, name, again)} />
