@@ -177,7 +177,8 @@ void LocalCluster::await_all_ready() const {
   client::HttpClient http({.nodes = {addresses().front()}});
   for (int attempts = 0; attempts < kReportTries && !system::StopSignal::is_pending(); ++attempts) {
     const Result<client::HttpResponse> status = http.call({.target = "/cluster/status"});
-    if (!status.ok() || status->body.find(R"("ready":false)") == std::string::npos) {
+    if (!status.ok() || (status->body.find(R"("ready":false)") == std::string::npos &&
+                         status->body.find(R"("may_stop":false)") == std::string::npos)) {
       return;
     }
     std::this_thread::sleep_for(kReportPause);

@@ -66,7 +66,7 @@ class LocalCluster {
   void kill_node(int node) { processes_.kill(index_of(node)); }
   // Starts a killed node and waits until it is ready.
   [[nodiscard]] Status restart_node(int node);
-  // Waits up to a few seconds until node 1 reports all nodes as ready.
+  // Waits up to a few seconds until node 1 reports that all nodes are ready and may stop.
   void await_all_ready() const;
 
  private:

@@ -412,6 +412,9 @@ void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus
           const Result<NodeSample> sample = decode_sample(bytes);
           node.not_ready_reason = sample.ok() ? sample->unready_reason : kNoResponse;
           node.ready = node.not_ready_reason.empty();
+          if (sample.ok()) {
+            node.version = sample->version;
+          }
           fan_out->count_down();
         });
   }

@@ -608,6 +608,7 @@ Status NodeRuntime::open_resp() {
   const Result<uint16_t> port = resp_->listen(listen_options("resp", *config_.resp_listen));
   RETURN_IF_ERROR(port);
   resp_port_ = *port;
+  console_->set_redis_port(*resp_, resp_port_);
   log_.info("listen", {{"protocol", config_.tls() ? "resps" : "resp"},
                        {"address", Address{config_.resp_listen->host, resp_port_}.text()}});
   return Status::success();

@@ -164,6 +164,16 @@ void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
   values["generation"] = std::to_string(status.generation);
 }
 
+void put_node_counts(const std::string& path, const NodeSample& sample, ConsoleValues& values) {
+  const auto own = std::ranges::find(sample.services, ServiceId::kNode, &ServiceSample::service);
+  if (own == sample.services.end()) {
+    return;  // the node runs version 0.1.0
+  }
+  for (const auto& [name, count] : own->counts) {
+    values[path + name] = std::to_string(count);
+  }
+}
+
 void put_latency(const std::string& path, const Histogram& latency, ConsoleValues& values) {
   const auto micros = [&latency](uint32_t parts) {
     return latency.count() == 0 ? "null" : std::to_string(latency.quantile(parts) / 1'000);
@@ -282,6 +292,7 @@ void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleVal
     values[path + "state"] = json_of(std::string_view(node.state));
     values[path + "alive"] = json_of(node.alive);
     values[path + "http"] = json_of(std::string_view(node.http_address));
+    values[path + "resp"] = json_of(std::string_view(node.resp_address));
     values[path + "raft"] = json_of(std::string_view(node.raft_address));
     values[path + "zone"] = json_of(std::string_view(node.zone));
     values[path + "host"] = json_of(std::string_view(node.host));
@@ -291,7 +302,7 @@ void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleVal
     const NodeSample* const sample = node.alive ? latest_sample(node.id) : nullptr;
     if (sample == nullptr) {
       for (const char* const unknown_field :
-           {"lag", "cpu", "memory", "sync", "started", "version", "trips"}) {
+           {"unready", "lag", "cpu", "memory", "sync", "started", "version", "trips"}) {
         values[path + unknown_field] = "null";
       }
       continue;
@@ -308,6 +319,9 @@ void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleVal
     values[path + "started"] = std::to_string(sample->started_at.millis());
     values[path + "version"] = json_of(std::string_view(sample->version));
     values[path + "trips"] = round_trips_json(*sample);
+    values[path + "unready"] = json_of(std::string_view(
+        node.id == status.node ? status.not_ready_reason : sample->unready_reason));
+    put_node_counts(path, *sample, values);
   }
 }
 

@@ -48,7 +48,8 @@ Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer
       admin_(admin),
       sampler_(deps),
       live_(feed_contents_),
-      busy_locks_(deps.node, admin, services) {
+      busy_locks_(deps.node, admin, services),
+      prompt_(timer) {
   feed_contents_.node = deps.node.id();
   deps_.node.dispatcher().set_query_handler(
       [this](std::string_view request) { return handle_peer_request(request); });
@@ -58,6 +59,7 @@ Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer
 void Console::bind(http::Router& router) {
   live_.bind(router);
   busy_locks_.bind(router);
+  prompt_.bind(router);
   router.add(kSlowLogText, [this](const http::Request& request, const http::Responder& responder) {
     if (const Status status = http::check_query(request, kSlowLogText.parameters); !status.ok()) {
       responder.fail(status);

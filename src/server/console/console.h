@@ -22,6 +22,7 @@
 #include "server/console/cluster_metrics_view.h"
 #include "server/console/event_detector.h"
 #include "server/console/live_feed.h"
+#include "server/console/redis_prompt.h"
 #include "server/console/sample.h"
 #include "server/console/sampler.h"
 
@@ -39,6 +40,11 @@ class Console {
   // example, they ask for this node's part of CLIENT LIST (kAsksForClients).
   void set_redis_handler(std::function<std::string(std::string_view)> handler) {
     redis_handler_ = std::move(handler);
+  }
+  // Enables the Redis metrics and the command prompt. `frontend` must exist while the loop runs.
+  void set_redis_port(resp::Frontend& frontend, uint16_t port) {
+    sampler_.set_redis(frontend);
+    prompt_.set_port(frontend, port);
   }
   // Sets the handler for other nodes' requests of one kind, such as kAsksForBackup.
   void set_handler(uint8_t kind, std::function<std::string(std::string_view)> handler) {
@@ -70,6 +76,7 @@ class Console {
   LiveFeed::FeedContents feed_contents_;
   LiveFeed live_;
   BusyLocksHandler busy_locks_;
+  RedisPrompt prompt_;
   std::function<std::string(std::string_view)> redis_handler_;
   std::map<uint8_t, std::function<std::string(std::string_view)>> handlers_;
 };

@@ -27,7 +27,8 @@ struct ServiceSample {
   // an empty queue, are excluded.
   Histogram latency;
   // Object counts by name. They cover this node's cache and the groups that it leads, so adding
-  // them up over all nodes gives the cluster's totals.
+  // them up over all nodes gives the cluster's totals. ServiceId::kNode has the counts of the node
+  // itself, such as its free disk space and its Redis clients.
   std::vector<std::pair<std::string, uint64_t>> counts;
 };
 

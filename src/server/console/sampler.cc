@@ -8,6 +8,8 @@
 
 #include "os/process.h"
 #include "redis/command.h"
+#include "resp/client/client.h"
+#include "resp/frontend.h"
 #include "server/all_services.h"
 #include "server/console/services.h"
 #include "verb/schema.h"
@@ -179,6 +181,7 @@ std::vector<std::string> overload_warnings(const node::Node& node,
 NodeMetricsSampler::NodeMetricsSampler(const Dependencies& deps)
     : deps_(deps), started_at_(deps.clock.wall()), meter_(deps.metrics, deps.router) {
   sample_.node = deps.node.id();
+  sample_.version = deps.version;
 }
 
 void NodeMetricsSampler::collect() {
@@ -189,6 +192,7 @@ void NodeMetricsSampler::collect() {
   sample_.services = meter_.collect(deps_.clock.now());
   sample_process();
   sample_services();
+  sample_node_counts();
   sample_lags();
   sample_.round_trips_ms.clear();
   for (const NodeId peer : deps_.node.peers().all()) {
@@ -221,6 +225,34 @@ void NodeMetricsSampler::sample_services() {
   for (auto& [service, counts] : led.counts) {
     find_or_add_row(sample_.services, &ServiceSample::service, service).counts = std::move(counts);
   }
+}
+
+void NodeMetricsSampler::sample_node_counts() {
+  constexpr std::string_view kPrefix = "quorate_";
+  constexpr std::string_view kGauges[] = {"quorate_state_bytes", "quorate_state_bytes_max",
+                                          "quorate_disk_bytes", "quorate_disk_free_bytes",
+                                          "quorate_disk_reserve_bytes"};
+  auto& counts =
+      find_or_add_row(sample_.services, &ServiceSample::service, ServiceId::kNode).counts;
+  deps_.metrics.for_each_series([&](const Metrics::Series& series) {
+    if (std::ranges::count(kGauges, series.name) != 0) {
+      counts.emplace_back(series.name.substr(kPrefix.size()), series.gauge->value());
+    }
+  });
+  if (redis_ == nullptr) {
+    return;
+  }
+  const resp::Context& context = redis_->context();
+  const auto connections = context.server.all_connections();
+  counts.emplace_back("redis_clients", connections.size());
+  counts.emplace_back("redis_blocked", std::ranges::count_if(connections, [](const auto& each) {
+                        return resp::client_of(*each).is_blocked();
+                      }));
+  counts.emplace_back("redis_subscribers", context.subscribers.clients());
+  counts.emplace_back("redis_channels",
+                      context.subscribers.topics(redis::SubscriptionKind::kChannel));
+  counts.emplace_back("redis_hits", context.lookups.hits);
+  counts.emplace_back("redis_misses", context.lookups.misses);
 }
 
 void NodeMetricsSampler::sample_lags() {

@@ -25,6 +25,10 @@
 #include "server/console/sample.h"
 #include "server/long_command_monitor.h"
 
+namespace quorate::resp {
+class Frontend;
+}
+
 namespace quorate::server {
 
 // TrafficClass says how a command or HTTP route is counted. Requests that concern the server
@@ -142,6 +146,8 @@ class NodeMetricsSampler {
   };
   explicit NodeMetricsSampler(const Dependencies& deps);
 
+  // Adds the metrics of the Redis port to later samples.
+  void set_redis(resp::Frontend& frontend) { redis_ = &frontend; }
   // Takes a new sample. NodeSample::events is left for the Console to fill in.
   void collect();
   [[nodiscard]] const NodeSample& sample() const { return sample_; }
@@ -150,9 +156,11 @@ class NodeMetricsSampler {
  private:
   void sample_process();
   void sample_services();
+  void sample_node_counts();
   void sample_lags();
 
   Dependencies deps_;
+  resp::Frontend* redis_ = nullptr;  // null if the node has no Redis port
   const Stamp started_at_;
   TrafficMeter meter_;
   RecentHistogram syncs_;
