@@ -8,6 +8,7 @@
 
 #include "base/status.h"
 #include "base/text.h"
+#include "http/bind_console.h"
 #include "http/encoding.h"
 #include "http/json.h"
 
@@ -295,34 +296,49 @@ std::string escape_html(std::string_view text) {
   return out;
 }
 
+// The colours and the layout are those of the web console (web/src/style.css).
 constexpr std::string_view kStyle =
-    "<style>"
-    "body{font:16px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem;"
-    "color:#1c2733}"
-    "h2{margin-top:2.5rem;border-bottom:1px solid #ccd5dd}"
-    "section{margin:1.5rem 0}"
-    "code,pre{font:14px/1.4 ui-monospace,monospace;background:#f2f5f7;border-radius:4px}"
-    "code{padding:.1rem .3rem}"
-    "pre{padding:.6rem .8rem;overflow-x:auto}"
-    "b.m{display:inline-block;min-width:4.5rem;color:#06629a}"
-    "nav ul{columns:22rem 2;list-style:none;padding:0;margin:.3rem 0 1rem}"
-    "nav code{background:none;padding:0}"
-    "nav b.m{min-width:4rem;font-size:.8rem}"
-    "a{color:#06629a}nav a,h2 a,section a{color:inherit;text-decoration:none}"
-    "nav a:hover code,section a:hover code{text-decoration:underline}"
-    "table{border-collapse:collapse}"
-    "section td:first-child{min-width:10rem}"
-    "section td:nth-child(2),section td:nth-child(3){min-width:3.5rem;color:#5a6a78}"
-    "small{color:#5a6a78}small+pre{margin-top:.2rem}"
-    "td,th{text-align:left;padding:.15rem 1rem .15rem 0;vertical-align:top}"
-    "@media(max-width:45rem){table{display:block;overflow-x:auto}"
-    "section tr{display:block;margin-bottom:.5rem}"
-    "section td:nth-child(n){display:inline-block;min-width:0}"
-    "section td:last-child{display:block}section th{display:none}}"
-    "@media(prefers-color-scheme:dark){body{background:#12181e;color:#d8e0e7}"
-    "code,pre{background:#1e2830}b.m,a{color:#6cbcf0}h2{border-color:#3a4650}"
-    "small,section td:nth-child(2),section td:nth-child(3){color:#93a1ad}}"
-    "</style>";
+    ":root{--canvas:#f6f7f6;--paper:#fff;--sunk:#f0f2f1;--line:#e2e6e4;--ink:#15201d;"
+    "--ink2:#4f5d58;--link:#0b5f8a}"
+    "@media(prefers-color-scheme:dark){:root{--canvas:#0f1413;--paper:#151b1a;--sunk:#1b2321;"
+    "--line:#26302d;--ink:#e4ebe8;--ink2:#a6b3ae;--link:#74bfe6}}"
+    "body{margin:0;font:14px/1.5 Geist,system-ui,sans-serif;background:var(--canvas);"
+    "color:var(--ink)}"
+    "nav{position:fixed;inset:0 auto 0 0;box-sizing:border-box;width:200px;padding:8px;"
+    "overflow:auto;border-right:1px solid var(--line);font-size:13px}"
+    "nav a{display:block;padding:5px 8px;border-radius:5px;color:var(--ink2)}"
+    "nav a:hover{background:var(--sunk)}nav a:first-child{margin-bottom:12px;color:var(--link)}"
+    "main{max-width:60rem;margin-left:200px;padding:0 24px 24px}"
+    "h1{font-size:20px;font-weight:500}h2{margin-top:2rem;font-size:16px}"
+    "section,main>pre{margin:12px 0;padding:12px 14px;background:var(--paper);"
+    "border:1px solid var(--line);border-radius:7px}"
+    "code,pre{font:12px/1.5 'Geist Mono',ui-monospace,monospace}"
+    "pre{overflow-x:auto}section pre{margin:2px 0 8px;padding:6px 10px;border-radius:5px;"
+    "background:var(--sunk)}"
+    "a{color:var(--link);text-decoration:none}section a,li a{color:inherit;overflow-wrap:anywhere}"
+    "main a:hover{text-decoration:underline}"
+    "b.m{display:inline-block;min-width:3.8rem;font-size:12px;color:var(--link)}"
+    "summary{cursor:pointer;color:var(--ink2)}ul{columns:22rem 2;list-style:none;padding:0}"
+    "table{border-collapse:collapse;margin-bottom:8px}"
+    "td,th{text-align:left;padding:.15rem 1rem .15rem 0;vertical-align:baseline}"
+    "td:first-child{min-width:9rem}"
+    "small,td:nth-child(2),td:nth-child(3){min-width:3.5rem;color:var(--ink2)}"
+    "@media(max-width:700px){nav{position:static;width:auto;display:flex;flex-wrap:wrap;"
+    "border-right:0;border-bottom:1px solid var(--line)}nav a:first-child{width:100%;margin:0}"
+    "main{margin:0;padding:0 14px}table{display:block;overflow-x:auto}"
+    "tr{display:block;margin-bottom:.5rem}td:nth-child(n){display:inline-block;min-width:0}"
+    "td:last-child{display:block}th{display:none}}";
+
+// The names of the console's font files change with their contents.
+void write_fonts(std::string& out) {
+  for (const Asset& asset : assets()) {
+    if (asset.name.ends_with(".woff2")) {
+      out.append("@font-face{font-weight:100 900;font-display:swap;font-family:");
+      out.append(asset.name.starts_with("geist-mono") ? "'Geist Mono'" : "Geist");
+      out.append(";src:url(/ui/assets/").append(asset.name).append(")}");
+    }
+  }
+}
 
 constexpr std::string_view kPageExample = "<!doctype html>...";
 
@@ -355,21 +371,23 @@ std::string link_to(const RouteDoc& doc) {
   return out + "</code></a>";
 }
 
-void write_table_of_contents(const Router& router, std::string& out) {
-  std::string_view group;
-  out += "<nav>";
+// Returns the headings of the routes, in the order of their first use.
+std::vector<std::string_view> route_groups(const Router& router) {
+  std::vector<std::string_view> groups;
   for (const Router::Route& route : router.routes()) {
-    if (route.doc.group != group) {
-      if (!group.empty()) {
-        out += "</ul>";
-      }
-      group = route.doc.group;
-      out.append("<a href=\"#").append(anchor_of(group)).append("\"><b>").append(group);
-      out += "</b></a><ul>";
+    if (std::ranges::count(groups, route.doc.group) == 0) {
+      groups.push_back(route.doc.group);
     }
-    out += "<li>" + link_to(route.doc);
   }
-  out += "</ul><a href=\"#errors\"><b>Errors</b></a></nav>";
+  return groups;
+}
+
+void write_navigation(const Router& router, std::string& out) {
+  out += "<nav><a href=/>&larr; Quorate console</a>";
+  for (const std::string_view group : route_groups(router)) {
+    out.append("<a href=\"#").append(anchor_of(group)).append("\">").append(group).append("</a>");
+  }
+  out += "<a href=\"#errors\">Errors</a></nav>";
 }
 
 void write_route(const RouteDoc& doc, std::string& out) {
@@ -397,6 +415,19 @@ void write_route(const RouteDoc& doc, std::string& out) {
     out += "</pre>";
   }
   out += "</section>\n";
+}
+
+void write_route_group(const Router& router, std::string_view group, std::string& out) {
+  std::string sections;
+  out.append("<h2 id=\"").append(anchor_of(group)).append("\">").append(group);
+  out += "</h2><details><summary>List of routes</summary><ul>";
+  for (const Router::Route& route : router.routes()) {
+    if (route.doc.group == group) {
+      out += "<li>" + link_to(route.doc);
+      write_route(route.doc, sections);
+    }
+  }
+  out += "</ul></details>\n" + sections;
 }
 
 }  // namespace
@@ -428,8 +459,15 @@ std::string docs_page(const Router& router, std::string_view version) {
   std::string out =
       "<!doctype html><html lang=en><meta charset=utf-8>"
       "<title>Quorate HTTP API</title>"
-      "<meta name=viewport content=\"width=device-width\">";
-  out.append(kStyle).append("<h1>Quorate HTTP API</h1><p>Version ").append(version);
+      "<meta name=viewport content=\"width=device-width\"><style>";
+  write_fonts(out);
+  out.append(kStyle).append("</style>");
+  write_navigation(router, out);
+  out +=
+      "<main><h1>Quorate HTTP API</h1><p>Every node accepts every request. Bodies are JSON, except "
+      "for raw values. With access control, send <code>Authorization: Bearer TOKEN</code>.</p>"
+      "<p>Version ";
+  out += version;
   out +=
       ". OpenAPI specification: <a href=/openapi.json>/openapi.json</a>. Responses have the "
       "headers <code>Quorate-Group</code>, <code>Quorate-Index</code>, <code>Quorate-Node</code> "
@@ -437,15 +475,8 @@ std::string docs_page(const Router& router, std::string_view version) {
       "'http://127.0.0.1:8001/v1/kv/greeting?ttl=1h'\n"
       "curl http://127.0.0.1:8001/v1/kv/greeting</pre>";
   out += kTryHere;
-  write_table_of_contents(router, out);
-  std::string_view group;
-  for (const Router::Route& route : router.routes()) {
-    if (route.doc.group != group) {
-      group = route.doc.group;
-      out.append("<h2 id=\"").append(anchor_of(group)).append("\">").append(group);
-      out += "</h2>\n";
-    }
-    write_route(route.doc, out);
+  for (const std::string_view group : route_groups(router)) {
+    write_route_group(router, group, out);
   }
   out +=
       "<h2 id=errors>Errors</h2>"
@@ -469,7 +500,7 @@ std::string docs_page(const Router& router, std::string_view version) {
     out.append("<tr><td><code>").append(row.name).append("</code><td><code>");
     out.append(info_of(row.code).name).append("</code><td>").append(escape_html(row.message));
   }
-  return out + "</table></section></html>\n";
+  return out + "</table></section></main></html>\n";
 }
 
 void bind_docs(Router& router, std::string_view version) {
