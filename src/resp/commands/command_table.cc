@@ -12,6 +12,51 @@ namespace {
 
 constexpr size_t kNameBytesMax = 32;
 
+// Advice for Redis commands that Quorate does not have. A name that ends with a dot stands for all
+// commands of a module.
+struct Alternative {
+  std::string_view names;  // in lower case, each between two commas
+  std::string_view advice;
+};
+constexpr Alternative kAlternatives[] = {
+    {",save,bgsave,bgrewriteaof,",
+     "every write is already on disk; for a copy of the data, use quorate backup"},
+    {",dump,restore,restore-asking,migrate,",
+     "use COPY, or quorate kv export --format resp and quorate kv import"},
+    {",sync,psync,replconf,",
+     "use quorate cluster add for another replica, or quorate kv export for a copy"},
+    {",slaveof,", "use quorate kv import --follow"},
+    {",failover,cluster failover,", "failover is automatic; use quorate cluster transfer"},
+    {",cluster meet,cluster forget,cluster replicate,cluster addslots,cluster setslot,",
+     "use quorate cluster add, remove or rebalance"},
+    {",shutdown,", "send SIGTERM to the node"},
+    {",swapdb,", "use SELECT, or MOVE for each key"},
+    {",increx,", "use INCRBY and EXPIRE in a MULTI"},
+    {",xnack,", "use XCLAIM with IDLE"},
+    {",hotkeys,", "use OBJECT FREQ, or Keys > Usage in the web console"},
+    {",script debug,", "debug the script on a Redis server"},
+    {",json.,", "modules are not supported; store JSON with SET, and index it with KV.CREATEINDEX"},
+    {",ft.,", "modules are not supported; use KV.CREATEINDEX and KV.FIND"},
+    {",ts.,", "modules are not supported; use a stream or a sorted set"},
+    {",bf.,cf.,", "modules are not supported; use a set or SETBIT"},
+    {",module load,module loadex,module unload,", "modules are not supported; use FUNCTION LOAD"}};
+
+// Redis's own text stays in front, because clients recognize the error by it.
+void append_alternative(Arguments arguments, std::string& error) {
+  const auto word = [arguments](size_t at) {
+    return lower_case(at < arguments.size() ? arguments[at].substr(0, kNameBytesMax) : "");
+  };
+  const std::string name = word(0);
+  for (const std::string& key : {name, name + " " + word(1), name.substr(0, name.find('.') + 1)}) {
+    for (const auto& [names, advice] : kAlternatives) {
+      if (names.find("," + key + ",") != std::string_view::npos) {
+        error.append(error.ends_with(' ') ? "(" : " (").append(advice).append(")");
+        return;
+      }
+    }
+  }
+}
+
 ExecutionKind routing_of(const redis::Command& command) {
   if (command.function == nullptr) {
     return ExecutionKind::kContainer;
@@ -168,6 +213,7 @@ CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error)
     } else {
       error = redis::unknown_subcommand(arguments);
     }
+    append_alternative(arguments, error);
     return nullptr;
   }
   if (entry->spec->action.routing == ExecutionKind::kContainer ||
