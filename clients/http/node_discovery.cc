@@ -21,6 +21,25 @@ struct ClusterNodes {
   std::vector<std::string> addresses;
 };
 
+// Returns one address of each node in a response of /cluster/status. `field` is a JSON pointer.
+std::vector<std::string> addresses_in(const boost::json::value& status, std::string_view field) {
+  boost::system::error_code error;
+  const boost::json::value* const nodes = status.find_pointer("/nodes", error);
+  if (nodes == nullptr || !nodes->is_array()) {
+    return {};
+  }
+  std::vector<std::string> addresses;
+  for (const boost::json::value& node : nodes->get_array()) {
+    const boost::json::value* const address = node.find_pointer(field, error);
+    const boost::json::value* const state = node.find_pointer("/state", error);
+    if (address != nullptr && address->is_string() && !address->get_string().empty() &&
+        (state == nullptr || *state != "removed")) {
+      addresses.emplace_back(address->get_string());
+    }
+  }
+  return addresses;
+}
+
 ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
   const SendOutcome outcome = make_connection(options, node)
                                   ->attempt({.target = "/cluster/status"},
@@ -28,19 +47,15 @@ ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
   boost::system::error_code error;
   const boost::json::value body = boost::json::parse(outcome.response.body, error);
   const boost::json::value* const cluster = error ? nullptr : body.find_pointer("/cluster", error);
-  const boost::json::value* const nodes = error ? nullptr : body.find_pointer("/nodes", error);
-  ClusterNodes found;
-  if (cluster == nullptr || !cluster->is_string() || nodes == nullptr || !nodes->is_array()) {
-    return found;
+  if (cluster == nullptr || !cluster->is_string()) {
+    return {};
   }
-  found.cluster = cluster->get_string();
-  for (const boost::json::value& each : nodes->get_array()) {
-    const boost::json::value* const http = each.find_pointer("/http", error);
-    if (http != nullptr && http->is_string() && !http->get_string().empty()) {
-      found.addresses.emplace_back(http->get_string());
-    }
-  }
-  return found;
+  return {std::string(cluster->get_string()), addresses_in(body, "/http")};
+}
+
+bool is_loopback_address(std::string_view address) {
+  return address.starts_with("127.") || address.starts_with("localhost:") ||
+         address.starts_with("[::1]:");
 }
 
 }  // namespace
@@ -102,6 +117,26 @@ std::string NodeDiscovery::next(const Options& options) {
     return address;
   }
   return {};
+}
+
+Result<std::vector<std::string>> fetch_redis_addresses(const Options& options) {
+  const Result<HttpResponse> response =
+      HttpClient(options).call({.target = "/cluster/status", .idempotent = true});
+  RETURN_IF_ERROR(response);
+  boost::system::error_code error;
+  std::vector<std::string> addresses =
+      addresses_in(boost::json::parse(response->body, error), "/resp");
+  // A remote node's loopback address would lead to this machine, and maybe to another cluster.
+  const std::string host = response->node.substr(0, response->node.rfind(':'));
+  for (std::string& address : addresses) {
+    if (is_loopback_address(address) && !is_loopback_address(response->node)) {
+      address.replace(0, address.rfind(':'), host);
+    }
+  }
+  if (addresses.empty()) {
+    return Status(Code::kUnavailable, "the node " + response->node + " knows no Redis port");
+  }
+  return addresses;
 }
 
 }  // namespace quorate::client

@@ -58,4 +58,7 @@ class NodeDiscovery {
   size_t position_ = 0;
 };
 
+// Asks a node for the addresses of the cluster's Redis ports. Fails if there are none.
+[[nodiscard]] Result<std::vector<std::string>> fetch_redis_addresses(const Options& options);
+
 }  // namespace quorate::client

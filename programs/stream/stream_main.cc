@@ -15,6 +15,7 @@
 #include "base/parse.h"
 #include "base/text.h"
 #include "clients/http/http_client.h"
+#include "clients/http/node_discovery.h"
 #include "programs/stream/connectors/cluster/cluster_table_connector.h"
 #include "programs/stream/engine/job.h"
 #include "programs/stream/flink/translate.h"
@@ -55,7 +56,8 @@ Options of export:
   --cluster, --pool         as for worker
 
 Options of worker:
-  --cluster HOST:PORT,...   the Redis ports of the cluster (default: 127.0.0.1:7001)
+  --cluster HOST:PORT,...   the Redis ports of the cluster (default: those that the nodes in
+                            QUORATE_NODES report, or else 127.0.0.1:7001)
   --slots N                 maximum number of concurrent jobs (default: 1)
   --pool NAME               the pool to take jobs from (default: default)
   --name NAME               a unique name for this worker process (default: HOST-PID)
@@ -71,7 +73,8 @@ Options of all commands that use a cluster:
                             (QUORATE_TLS_AUTHORITY)
   --tls-certificate FILE    your certificate, if the nodes require one
   --tls-key FILE            the private key of that certificate
-If the cluster requires authentication, set QUORATE_TOKEN, or QUORATE_USER and QUORATE_PASSWORD.
+If the cluster requires authentication, set QUORATE_TOKEN (a token, or @FILE), or QUORATE_USER
+and QUORATE_PASSWORD.
 
 Guide: docs/guide/streams.md
 )";
@@ -218,6 +221,62 @@ std::string parse_options(const std::vector<std::string>& words, Options& option
   return "--memory must be a size of at least 1MB, such as 512MB or 4GB, not " + memory;
 }
 
+std::string variable(const char* name) {
+  const char* const value = std::getenv(name);
+  return value == nullptr ? "" : value;
+}
+
+// If QUORATE_TOKEN is @FILE, replaces it by the first line of that file. The processes of jobs
+// inherit the result.
+quorate::Status load_token_file() {
+  const std::string text = variable("QUORATE_TOKEN");
+  if (!text.starts_with('@')) {
+    return quorate::Status::success();
+  }
+  std::string token;
+  if (!(std::ifstream(text.substr(1)) >> token)) {
+    return quorate::Status(quorate::Code::kInvalidArgument,
+                           "QUORATE_TOKEN: cannot read a token from " + text.substr(1));
+  }
+  ::setenv("QUORATE_TOKEN", token.c_str(), 1);
+  return quorate::Status::success();
+}
+
+// Prepares the credentials, and finds the Redis ports unless --cluster has named them.
+quorate::Status resolve_cluster(quorate::stream::WorkerOptions& worker) {
+  RETURN_IF_ERROR(load_token_file());
+  if (!worker.nodes.empty()) {
+    return quorate::Status::success();
+  }
+  quorate::client::Options http{.nodes = {},
+                                .tls = !worker.tls_authority.empty(),
+                                .tls_authority = worker.tls_authority,
+                                .tls_certificate = worker.tls_certificate,
+                                .tls_key = worker.tls_key,
+                                .token = variable("QUORATE_TOKEN"),
+                                .user = variable("QUORATE_USER"),
+                                .password = variable("QUORATE_PASSWORD")};
+  std::istringstream list(variable("QUORATE_NODES"));
+  for (std::string node; std::getline(list, node, ',');) {
+    if (!node.empty()) {
+      http.nodes.push_back(node);
+    }
+  }
+  if (http.nodes.empty()) {
+    worker.nodes = "127.0.0.1:7001";
+    return quorate::Status::success();
+  }
+  const auto addresses = quorate::client::fetch_redis_addresses(http);
+  if (!addresses.ok()) {
+    return quorate::Status(addresses.status().code(),
+                           "QUORATE_NODES: " + addresses.status().message());
+  }
+  for (const std::string& address : *addresses) {
+    worker.nodes += (worker.nodes.empty() ? "" : ",") + address;
+  }
+  return quorate::Status::success();
+}
+
 int export_state(Options options) {
   options.export_options.job = options.scripts.front();
   if (options.export_options.directory.empty()) {
@@ -362,10 +421,12 @@ int main(int count, char** words) {
     std::cout << kHelp;
     return 0;
   }
-  Options options;
-  if (const char* const ca_path = std::getenv("QUORATE_TLS_AUTHORITY"); ca_path != nullptr) {
-    options.worker.tls_authority = ca_path;
+  if (!arguments.empty() && arguments[0] == "--version") {
+    std::cout << "quorate-stream " QUORATE_VERSION "\n";
+    return 0;
   }
+  Options options;
+  options.worker.tls_authority = variable("QUORATE_TLS_AUTHORITY");
   std::string error;
   if (!arguments.empty()) {
     error = parse_options({arguments.begin() + 1, arguments.end()}, options);
@@ -377,13 +438,15 @@ int main(int count, char** words) {
   const bool is_worker = !arguments.empty() && arguments[0] == "worker" && options.scripts.empty();
   const bool is_export =
       !arguments.empty() && arguments[0] == "export" && options.scripts.size() == 1;
-  if (is_worker || is_export) {
-    if (options.worker.nodes.empty()) {
-      options.worker.nodes = "127.0.0.1:7001";
+  if (is_worker || is_export || !options.worker.nodes.empty()) {
+    if (const quorate::Status status = resolve_cluster(options.worker); !status.ok()) {
+      return fail(status);
     }
-    if (is_worker) {
-      return run_worker(options.worker);
-    }
+  }
+  if (is_worker) {
+    return run_worker(options.worker);
+  }
+  if (is_export) {
     return export_state(options);
   }
   for (const SubcommandEntry& command : kCommands) {
