@@ -83,6 +83,10 @@ int bench_main(int argc, char** argv) {
   if (argc >= 2 && std::string_view(argv[1]) == "node") {
     return node_main(argc, argv);
   }
+  if (argc == 2 && std::string_view(argv[1]) == "--version") {
+    std::puts("quorate-bench " QUORATE_VERSION);
+    return 0;
+  }
   const bool wants_help = std::any_of(argv + 1, argv + argc, [](const char* word) {
     return std::string_view(word) == "--help" || std::string_view(word) == "-h";
   });

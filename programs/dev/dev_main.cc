@@ -15,6 +15,10 @@ int main(int count, char** arguments) {
   if (command == "server") {
     return quorate::server::server_main({arguments + 2, arguments + count});
   }
+  if (command == "--version") {
+    std::puts("quorate-dev " QUORATE_VERSION);
+    return 0;
+  }
   std::fputs("usage: quorate-dev dev|server [ARGUMENTS]\nThe program quorate has all commands.\n",
              stderr);
   return quorate::server::kExitUsage;

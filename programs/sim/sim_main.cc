@@ -170,6 +170,10 @@ int run_main(const std::vector<std::string_view>& words) {
 }  // namespace quorate::sim
 
 int main(int argc, char** argv) {
+  if (argc == 2 && std::string_view(argv[1]) == "--version") {
+    std::puts("quorate-sim " QUORATE_VERSION);
+    return 0;
+  }
   // Virtual disks are allocated and freed all the time. Returning their memory to the system, and
   // faulting it in again, would take longer than the simulation.
   constexpr int kKeepBytes = 32 * 1024 * 1024;

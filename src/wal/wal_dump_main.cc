@@ -27,6 +27,10 @@ bool parse_group(std::string_view text, quorate::wal::DumpOptions& options) {
 }  // namespace
 
 int main(int argc, char** argv) {
+  if (argc == 2 && std::string_view(argv[1]) == "--version") {
+    std::cout << "quorate-wal-dump " QUORATE_VERSION "\n";
+    return 0;
+  }
   quorate::wal::DumpOptions options;
   std::vector<std::string> paths;
   for (int i = 1; i < argc; ++i) {

@@ -21,7 +21,7 @@ export interface Node extends NodeCounts {
   state: string
   alive: boolean
   /** Why a live node is not ready; empty if it is. */
-  unready: string
+  unready: string | null
   http: string
   resp: string
   raft: string

@@ -78,6 +78,24 @@ Status export_json(CommandContext& context, const ExportOutput& output, uint64_t
   });
 }
 
+// Names the keyspaces that an export of the default keyspace does not contain. A user who may not
+// list them has still exported all that was asked for, so an error is ignored.
+void report_omitted_keyspaces(CommandContext& context) {
+  std::string names;
+  size_t count = 0;
+  (void)for_each_keyspace(context, [&](const json::object& keyspace) {
+    const std::string name = get_bytes(keyspace, "name");
+    if (name != kv::kDefaultKeyspace && kv::parse_database_name(name) == 0) {
+      names += (count++ == 0 ? "" : ", ") + name;
+    }
+  });
+  if (count != 0) {
+    context.io().error("note: this export leaves out the " +
+                       std::string(count == 1 ? "keyspace " : "keyspaces ") + names +
+                       "; use --keyspace NAME, or 'quorate backup' for all data\n");
+  }
+}
+
 // Checks the fields of one input line. An unknown field, such as a misspelled "ttl", is an error,
 // because it would otherwise be ignored silently.
 Status check_line(const json::object& entry) {
@@ -219,6 +237,9 @@ ExitCode kv_export(CommandContext& context) {
   const auto write = format == "json" ? export_json : export_resp;
   if (const Status status = write(context, output, exported); !status.ok()) {
     return context.fail(status);
+  }
+  if (!arguments.has("--keyspace")) {
+    report_omitted_keyspaces(context);
   }
   if (to_file) {
     if (const Status status = file->finish(); !status.ok()) {
