@@ -1,8 +1,8 @@
 # The server. See cmake/layers.cmake for the functions, and ARCHITECTURE.md for the layers.
 quorate_layer(server COLD
   SUBFOLDERS access backup console
-  DEPENDS env login os raft wal state verb meta coherence redis redis/lua rpc node kv kv/frontend
-          ${services} ${service_frontends} listener http resp resp/protocol)
+  DEPENDS env login os raft wal state verb meta coherence redis redis/wire redis/lua rpc node kv
+          kv/frontend ${services} ${service_frontends} listener http resp resp/protocol)
 
 # ---- protocols ----------------------------------------------------------------------------------
 

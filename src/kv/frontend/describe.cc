@@ -80,8 +80,11 @@ ServiceInfo describe_kv() {
           .make = [](SpillDisk*) { return make_machine(nullptr); },
           .report_objects = report_keyspaces,
           .console_summary = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
-            const kv::KeyspaceUsage usage = machine_cast<kv::State>(&machine)->usage();
-            return {{{"keys", usage.keys}, {"bytes", usage.bytes}}};
+            const kv::State& state = *machine_cast<kv::State>(&machine);
+            const kv::KeyspaceUsage usage = state.usage();
+            return {{{"keys", usage.keys},
+                     {"bytes", usage.bytes},
+                     {"evicted", state.memory().evicted_keys}}};
           },
           .fences =
               [](const AnyMachine& machine) { return machine_cast<kv::State>(&machine)->fences(); },

@@ -3,7 +3,6 @@
 
 #include <utility>
 
-#include "kv/machine/state.h"
 #include "server/all_services.h"
 
 namespace quorate::server {
@@ -43,7 +42,6 @@ std::string_view console_name(state::ServiceId service) {
 LedGroupsSummary inspect_led_groups(node::Node& node) {
   LedGroupsSummary led;
   led.counts = zero_counts();
-  uint64_t evicted_keys = 0;
   for (const GroupId group : node.group_ids()) {
     if (!std::as_const(node).group(group)->is_leader()) {
       continue;
@@ -56,13 +54,7 @@ LedGroupsSummary inspect_led_groups(node::Node& node) {
         led.incidents[{group, service.id}] = summary.incidents;
       }
     }
-    // Every replica evicts the same keys, so only the leader's count is reported.
-    if (const kv::State* const keys =
-            state::machine_cast<kv::State>(node.peek(group, state::ServiceId::kKv).machine)) {
-      evicted_keys += keys->memory().evicted_keys;
-    }
   }
-  led.counts[state::ServiceId::kNode].emplace_back("evicted_keys", evicted_keys);
   for (const verb::ServiceInfo& service : all_services()) {
     if (service.cache_console_summary != nullptr) {
       add(service.cache_console_summary(node.cache()), led.counts[service.id]);

@@ -8,7 +8,7 @@ import { Fact } from './fact'
 export const RedisFacts = ({ now }: { now: Cluster }) => (
   <dl class="card facts">
     <Fact title="Hit rate" value={redisReads.value.rate} />
-    <Fact title="Evicted keys" value={count(sumOverNodes(now, 'evicted_keys'))} />
+    <Fact title="Evicted keys" value={count(now.services.keys?.evicted)} />
     <Fact title="Connected clients" value={count(sumOverNodes(now, 'redis_clients'))} />
     <Fact title="Blocked clients" value={count(sumOverNodes(now, 'redis_blocked'))} />
     <Fact title="Subscribers" value={count(sumOverNodes(now, 'redis_subscribers'))} />
