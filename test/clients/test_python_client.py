@@ -427,7 +427,7 @@ def test_the_environment_gives_defaults_and_arguments_win(directory, tmp_path, m
         monkeypatch.setenv("QUORATE_TLS_AUTHORITY", str(certs / "ca.pem"))
         with quorate.Client(timeout=60) as db, quorate.Queue("jobs", timeout=60) as jobs:
             db.put("k", "v")
-            jobs.produce("one")
+            jobs.send("one")
         assert subprocess.check_output([BINARY, "kv", "get", "k"]).strip() == b"v"
         for wrong in ({"token": "qt_wrong"}, {"user": "nobody", "password": "x"}):
             with quorate.Client(**wrong) as db, pytest.raises(quorate.Unauthenticated):

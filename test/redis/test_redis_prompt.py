@@ -84,7 +84,7 @@ def test_a_body_that_is_not_one_command_changes_nothing(follower, body):
 
 def test_a_command_runs_in_the_chosen_keyspace_or_not_at_all(follower):
     assert prompt(follower, "SET place 3", params={"keyspace": "db3"}).content == b"+OK\r\n"
-    assert prompt(follower, "SET place 4", params={"keyspace": "absent"}).content.startswith(b"-")
+    assert prompt(follower, "SET place 4", params={"keyspace": "absent"}).status_code == 404
     assert redis.Redis(port=follower.resp, db=3).get("place") == b"3"
     assert redis.Redis(port=follower.resp).get("place") is None
 
@@ -145,7 +145,7 @@ def test_a_command_needs_valid_credentials(secured):
 
 def test_a_user_with_a_password_gets_its_home_keyspace(secured):
     send(secured, "POST", "/v1/keyspaces", ROOT, json={"name": "shop"}).raise_for_status()
-    user = {"password": "a long password", "grants": [WRITER | {"keyspace": "shop"}]}
+    user = {"password": "a long password", "grants": [WRITER | {"scope": "shop"}]}
     send(secured, "PUT", "/access/users/ann", ROOT, json=user).raise_for_status()
     login = ("ann", user["password"])
     assert prompt(secured, "SET home 1", auth=login).content == b"+OK\r\n"
@@ -178,7 +178,8 @@ def test_rights_denials_and_the_audit_log_are_those_of_the_port(secured, name, g
         logs.append([(line["deed"], line["outcome"]) for line in lines])
     assert replies[0] == replies[1] and logs[0] == logs[1]
     assert [outcome for _, outcome in logs[1]].count("403") >= denials_min
-    assert (("resp flushdb default", "asked") in logs[1]) == (name in ("writer", "prefix"))
+    assert (("resp flushdb", "403") in logs[1]) == (name != "writer")
+    assert name != "writer" or ("resp flushdb default", "asked") in logs[1]
 
 
 def test_a_node_without_a_redis_port_runs_no_command(directory):

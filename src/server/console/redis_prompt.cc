@@ -5,6 +5,7 @@
 #include <boost/asio/error.hpp>
 #include <deque>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -228,8 +229,18 @@ class PromptStream final : public listener::Stream {
 
 void RedisPrompt::bind(http::Router& router) {
   router.add(kPromptRoute, [this](const http::Request& request, const http::Responder& responder) {
-    if (const Status status = start_command(request, responder); !status.ok()) {
-      responder.fail(status);
+    auto start = [this, responder](const Status& found, const auto&... /*id*/) {
+      const Status status = found.ok() ? start_command(responder.request(), responder) : found;
+      if (!status.ok()) {
+        responder.fail(status);
+      }
+    };
+    // As in the other routes, an unknown keyspace is an error of the HTTP request.
+    const std::optional<std::string_view> keyspace = request.query_value("keyspace");
+    if (keyspace.has_value() && frontend_ != nullptr) {
+      frontend_->context().keyspaces.resolve(std::string(*keyspace), std::move(start));
+    } else {
+      start(Status::success());
     }
   });
 }

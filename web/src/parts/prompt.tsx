@@ -3,7 +3,7 @@
 // takes a command from the address of the page, which another site could choose.
 import { signal } from '@preact/signals'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { ask, request, type Refusal } from '../api'
+import { ask, request, session, type Refusal } from '../api'
 import { parseReply, printReply } from '../resp'
 import { useFetched } from './fetched'
 import { Section } from './page'
@@ -46,6 +46,8 @@ export function Prompt() {
   const log = useRef<HTMLDivElement>(null)
   const { data } = useFetched<{ keyspaces: { name: string }[] }>((signal) => ask('/v1/keyspaces', { query: { limit: 1000 }, signal }), 0, [])
   const names = new Set(['default', ...(data?.keyspaces.map(({ name }) => name) ?? []), ...databases])
+  const { controlled } = session.value
+  if (!controlled) names.delete('default')
   useLayoutEffect(() => log.current?.scrollTo(0, log.current.scrollHeight), [entries.value])
 
   const onSubmit = async (event: Event) => {
@@ -74,7 +76,7 @@ export function Prompt() {
           <label>
             Keyspace{' '}
             <select value={keyspace.value} onChange={(event) => (keyspace.value = event.currentTarget.value)}>
-              <option value="">as after a login</option>
+              <option value="">{controlled ? 'your home keyspace' : 'default'}</option>
               {[...names].map((name) => <option key={name}>{name}</option>)}
             </select>
           </label>
