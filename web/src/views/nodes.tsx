@@ -65,7 +65,7 @@ export default function Nodes() {
         keyOf={(node) => String(node.id)}
         columns={[
           { title: 'Node', class: 'narrow', cell: (node) => <a href={link('nodes', String(node.id))}><b>{node.id}</b></a> },
-          { title: 'HTTP', cell: (node) => <span class="mono">{node.http || unknown}</span> },
+          { title: 'Address', cell: (node) => <span class="mono">{node.http || node.raft}</span> },
           { title: 'Redis', wide: true, cell: (node) => <span class="mono">{node.resp || unknown}</span> },
           { title: 'State', cell: stateOf },
           ...(nodes.some(siteOf) ? [{ title: 'Zone and host', wide: true, class: 'spare', cell: siteOf }] : []),
