@@ -123,7 +123,7 @@ class UringDriver final : public SocketDriver {
     __kernel_timespec timeout{0, nanos};
     io_uring_cqe* first = nullptr;
     (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &timeout, nullptr);
-    std::array<io_uring_cqe*, kClientsAtOnce> completions;
+    std::array<io_uring_cqe*, kClientsPerHandler> completions;
     const unsigned count = io_uring_peek_batch_cqe(&ring_, completions.data(), completions.size());
     bool ok = true;
     for (unsigned at = 0; at < count && ok; ++at) {
@@ -143,7 +143,7 @@ class UringDriver final : public SocketDriver {
   static constexpr unsigned kEntries = 256;
   // The maximum number of responses that one wait() handles. A small limit lets the servers work on
   // one batch of requests while the load generator prepares the next.
-  static constexpr unsigned kClientsAtOnce = 32;
+  static constexpr unsigned kClientsPerHandler = 32;
   static constexpr uint64_t kFailedSend = UINT64_MAX;
 
   struct Client {

@@ -20,7 +20,7 @@
 namespace quorate::bench {
 namespace {
 
-constexpr uint32_t kClientsAtOnce = 50;
+constexpr uint32_t kClientsPerHandler = 50;
 constexpr double kPacedPerSecond = 1'000;  // far below saturation at every cluster size
 constexpr const char* kHome = "default";   // the worker pool; its name determines the Raft group
 // The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
@@ -38,19 +38,19 @@ std::string list_path() { return "/v1/runs/" + run_name_of(0) + "/tasks?limit=1"
 
 std::string registration_request(uint64_t number, const std::string& capabilities) {
   return http_request("POST", "/api/workers/register",
-                      R"({"worker_id":"w)" + std::to_string(number % kClientsAtOnce) +
+                      R"({"worker_id":"w)" + std::to_string(number % kClientsPerHandler) +
                           R"(","capabilities":[)" + capabilities + "]}");
 }
 
 WorkloadEvidence verify_workers(const QuorateStore& store) {
   uint64_t found = 0;
   const std::string workers = store.get("/v1/workers");
-  for (uint32_t id = 0; id < kClientsAtOnce; ++id) {
+  for (uint32_t id = 0; id < kClientsPerHandler; ++id) {
     if (workers.find("\"w" + std::to_string(id) + "\"") != std::string::npos) {
       ++found;
     }
   }
-  return {"workers", found, kClientsAtOnce};
+  return {"workers", found, kClientsPerHandler};
 }
 
 // Measures one cluster size.
@@ -161,16 +161,18 @@ class RedundancyBench {
   // kPacedPerSecond. The clients are spread over `ports`.
   [[nodiscard]] std::vector<NamedValue> measure_operation(
       const std::vector<uint16_t>& ports, const HttpLoadGenerator::Make& make) const {
-    const uint64_t operations = std::max<uint64_t>(arguments_.operations, kClientsAtOnce);
-    HttpLoadGenerator clients(kClientsAtOnce, make);
+    const uint64_t operations = std::max<uint64_t>(arguments_.operations, kClientsPerHandler);
+    HttpLoadGenerator clients(kClientsPerHandler, make);
     std::vector<double> rates;
     const std::vector<double> cpu = store_->cpu_seconds_per_process();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      rates.push_back(run_closed_loop(ports, kClientsAtOnce, {operations}, clients).per_second());
+      rates.push_back(
+          run_closed_loop(ports, kClientsPerHandler, {operations}, clients).per_second());
     }
     const double busiest_us = store_->busiest_cpu_seconds(cpu) * 1e6;
-    const LoadRunResult paced = run_closed_loop(
-        ports, kClientsAtOnce, {.operations = operations, .per_second = kPacedPerSecond}, clients);
+    const LoadRunResult paced =
+        run_closed_loop(ports, kClientsPerHandler,
+                        {.operations = operations, .per_second = kPacedPerSecond}, clients);
     return {{"rate", median(rates), "/s"},
             {"busiest", busiest_us / static_cast<double>(operations * arguments_.runs), "us"},
             {"paced", quantile_millis(paced.latency, 500'000), "ms"}};
@@ -223,9 +225,9 @@ class RedundancyBench {
       if (rate == 0) {
         std::this_thread::sleep_for(std::chrono::duration<double>(seconds));
       } else {
-        HttpLoadGenerator clients(kClientsAtOnce,
+        HttpLoadGenerator clients(kClientsPerHandler,
                                   [this](size_t) { return make_submit_request(1); });
-        run_closed_loop({port}, kClientsAtOnce,
+        run_closed_loop({port}, kClientsPerHandler,
                         {.seconds = seconds, .per_second = static_cast<double>(rate)}, clients);
       }
       add(std::to_string(rate), std::to_string(rate) + " tasks a second: the busiest node",
@@ -399,11 +401,12 @@ void measure_compaction(Report& report, const Arguments& arguments, const std::s
   for (char letter = 'a'; letter < 'i'; ++letter) {
     capabilities += ",\"" + std::string(20, letter) + "\"";
   }
-  HttpLoadGenerator clients(
-      kClientsAtOnce, [&](size_t client) { return registration_request(client, capabilities); });
-  const uint64_t requests = arguments.by_mode(1'000'000U, 110'000, kClientsAtOnce);
+  HttpLoadGenerator clients(kClientsPerHandler, [&](size_t client) {
+    return registration_request(client, capabilities);
+  });
+  const uint64_t requests = arguments.by_mode(1'000'000U, 110'000, kClientsPerHandler);
   const double cpu = store.cpu_seconds();
-  run_closed_loop(store.http_ports(), kClientsAtOnce, {requests}, clients);
+  run_closed_loop(store.http_ports(), kClientsPerHandler, {requests}, clients);
   const std::vector<NamedValue> values = {
       {"cpu", (store.cpu_seconds() - cpu) * 1e6 / static_cast<double>(requests), "us"},
       {"memory", store.resident_mb(), "MB"},

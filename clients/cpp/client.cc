@@ -109,7 +109,7 @@ Pending<Reply> Client::command(const std::vector<std::string>& words) {
     return invalid_call<Reply>("the command must not be empty");
   }
   const RequestWithResult<Reply> call(as_reply, core_->timeout());
-  call.request->retry_policy = wire::Request::RetryPolicy::kIfNotDone;
+  call.request->retry_policy = wire::Request::RetryPolicy::kIfNotApplied;
   call.request->is_write = true;
   wire::append_command(Words(words.begin(), words.end()), call.request->bytes);
   core_->submit(call.request);

@@ -17,27 +17,27 @@ namespace {
 namespace asio = boost::asio;
 
 constexpr auto kSweep = std::chrono::milliseconds(10);
-constexpr auto kIdleSweep = std::chrono::seconds(1);
-constexpr auto kSlotsEvery = std::chrono::seconds(5);
+constexpr auto kIdleSweepInterval = std::chrono::seconds(1);
+constexpr auto kSlotsRefreshInterval = std::chrono::seconds(5);
 // A client that sends all calls to one node, such as a lock session, waits this long before it asks
 // for the cluster's nodes (KV.SLOTS). It needs the other nodes only for failover. Most sessions end
 // sooner, and so never send that request.
-constexpr auto kNodesFirst = std::chrono::seconds(1);
-constexpr auto kNodesEvery = std::chrono::minutes(1);
+constexpr auto kFirstNodeRefreshDelay = std::chrono::seconds(1);
+constexpr auto kNodeRefreshInterval = std::chrono::minutes(1);
 // A frozen node keeps its connections open, so a blocking call could wait on it without noticing.
 // If a call may block for longer than this, the client pings the node periodically, and drops the
 // connection once the node has not responded for this long.
-constexpr std::chrono::milliseconds kWaitSilenceMax(7'000);
-constexpr auto kBetweenProbes = std::chrono::seconds(2);
+constexpr std::chrono::milliseconds kBlockingCallIdleTimeout(7'000);
+constexpr auto kLivenessProbeInterval = std::chrono::seconds(2);
 constexpr auto kPauseMin = std::chrono::milliseconds(10);
-constexpr int kPauseDoublingsMax = 5;
+constexpr int kRetryBackoffDoublingsMax = 5;
 // A node sends at least one message per second on every watch. If a watch receives nothing for this
 // long, the node is considered dead.
-constexpr auto kStreamSilenceMax = std::chrono::seconds(3);
+constexpr auto kWatchStreamIdleTimeout = std::chrono::seconds(3);
 // The maximum number of dedicated connections that stay open for later blocking calls.
 constexpr size_t kIdleLinksMax = 64;
 // The value of Request::retry_at while a call waits for the reply to an earlier batch.
-constexpr Time kHeldBack = Time::max();
+constexpr Time kAwaitingEarlierBatch = Time::max();
 
 // Returns true if the request was a part of a batch, and must now be sent by itself.
 bool is_rejected_batch_part(const RequestRef& request) {
@@ -215,7 +215,7 @@ void ClientCore::dispatch_submitted() {
   std::vector<RequestRef> ready;
   std::ranges::copy_if(submitted, std::back_inserter(ready), is_rejected_batch_part);
   std::erase_if(submitted, is_rejected_batch_part);
-  while (next != in_flight_.end() && (*next)->retry_at == kHeldBack) {
+  while (next != in_flight_.end() && (*next)->retry_at == kAwaitingEarlierBatch) {
     const auto current = next++;
     if (!busy_slots.contains((*current)->slot)) {
       (*current)->retry_at = Time();
@@ -225,7 +225,7 @@ void ClientCore::dispatch_submitted() {
   }
   for (RequestRef& request : submitted) {
     if (request->block_time.count() == 0 && busy_slots.contains(request->slot)) {
-      request->retry_at = kHeldBack;
+      request->retry_at = kAwaitingEarlierBatch;
       request->in_flight_position = in_flight_.insert(next, request);
     } else {
       ready.push_back(std::move(request));
@@ -280,17 +280,17 @@ void ClientCore::send_shared(const RequestRef& request) {
 void ClientCore::send_dedicated(const RequestRef& request) {
   close_dedicated(*request);
   NodeConnection::Settings settings = settings_;
-  settings.read_timeout += std::min(request->block_time, kWaitSilenceMax);
-  request->next_probe = now() + kBetweenProbes;
+  settings.read_timeout += std::min(request->block_time, kBlockingCallIdleTimeout);
+  request->next_probe = now() + kLivenessProbeInterval;
   if (request->stream != nullptr) {
     settings.read_timeout =
-        std::max<std::chrono::nanoseconds>(settings.read_timeout, kStreamSilenceMax);
+        std::max<std::chrono::nanoseconds>(settings.read_timeout, kWatchStreamIdleTimeout);
     request->bytes = request->stream->command();
   }
   if (request->reuses_connection) {
     // The next request on this connection may wait longer.
     request->read_timeout =
-        std::exchange(settings.read_timeout, settings_.read_timeout + kWaitSilenceMax);
+        std::exchange(settings.read_timeout, settings_.read_timeout + kBlockingCallIdleTimeout);
     if (auto idle = idle_connections_.extract(request->node)) {
       request->connection = std::move(idle.mapped());
     }
@@ -325,11 +325,11 @@ void ClientCore::pool_connection(Request& request) {
 }
 
 void ClientCore::probe(Request& blocking_request) {
-  blocking_request.next_probe = now() + kBetweenProbes;
+  blocking_request.next_probe = now() + kLivenessProbeInterval;
   const auto ping = std::make_shared<Request>();
   append_command({"PING"}, ping->bytes);
   ping->node = blocking_request.node;
-  ping->deadline = now() + kWaitSilenceMax;
+  ping->deadline = now() + kBlockingCallIdleTimeout;
   // The ping checks that the node on which the call `blocking_request` is blocked is still alive. A
   // retried ping proves nothing, because it may have gone to a different node.
   ping->done = [&attempts = ping->attempts,
@@ -386,7 +386,7 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   // no credentials.
   if (reply.ok() && slots_refresh_at_ == Time::max() &&
       (options_.tls || settings_.handshake_commands == 0)) {
-    slots_refresh_at_ = now() + kNodesFirst;
+    slots_refresh_at_ = now() + kFirstNodeRefreshDelay;
   }
   const bool is_foreign_node =
       router_.is_fallback(request->node) && may_be_other_cluster(reply.status());
@@ -395,7 +395,7 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
     return end(request, std::move(reply));
   }
   const bool was_not_applied = reply.status().code() != Code::kUnknownOutcome;
-  if (request->retry_policy == RetryPolicy::kIfNotDone && !was_not_applied) {
+  if (request->retry_policy == RetryPolicy::kIfNotApplied && !was_not_applied) {
     return end(request, std::move(reply));
   }
   request->has_unknown_outcome = request->has_unknown_outcome || !was_not_applied;
@@ -416,7 +416,7 @@ void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> req
     }
     if (is_tls_error && !request->may_have_executed && !router_.is_fallback(request->node)) {
       end(request, status);
-    } else if (request->may_have_executed && request->retry_policy == RetryPolicy::kIfNotDone) {
+    } else if (request->may_have_executed && request->retry_policy == RetryPolicy::kIfNotApplied) {
       end(request, Status(Code::kUnknownOutcome, status.message()));
     } else {
       request->has_unknown_outcome = request->may_have_executed;
@@ -430,7 +430,7 @@ void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> req
 }
 
 void ClientCore::retry(const RequestRef& request, const Status& status) {
-  const auto pause = kPauseMin * (1 << std::min(request->attempts, kPauseDoublingsMax));
+  const auto pause = kPauseMin * (1 << std::min(request->attempts, kRetryBackoffDoublingsMax));
   ++request->attempts;
   request->retry_at = now() + pause;
   const bool is_outcome_unknown = request->is_write && request->may_have_executed;
@@ -475,7 +475,7 @@ void ClientCore::sweep() {
       end(request,
           Status(is_outcome_unknown ? Code::kUnknownOutcome : fallback_code,
                  "no response in time, after " + std::to_string(request->attempts + 1) + " tries"));
-    } else if (request->block_time > kWaitSilenceMax && request->next_probe <= time) {
+    } else if (request->block_time > kBlockingCallIdleTimeout && request->next_probe <= time) {
       probe(*request);
     }
   }
@@ -497,7 +497,7 @@ void ClientCore::sweep() {
     }
   }
   if (slot_map_requests_ == 0 && time >= slots_refresh_at_) {
-    slots_refresh_at_ = time + (router_.is_sticky() ? kNodesEvery : kSlotsEvery);
+    slots_refresh_at_ = time + (router_.is_sticky() ? kNodeRefreshInterval : kSlotsRefreshInterval);
     request_slot_map({"KV.SLOTS"}, 0);
     if (!router_.is_sticky()) {
       request_slot_map({"KV.SLOTS", "QUEUES"}, kFirstQueueSlot);
@@ -505,7 +505,7 @@ void ClientCore::sweep() {
   }
   flush();
   is_idle_ = in_flight_.empty();
-  timer_.expires_after(is_idle_ ? kIdleSweep : kSweep);
+  timer_.expires_after(is_idle_ ? kIdleSweepInterval : kSweep);
   timer_.async_wait([this](const boost::system::error_code& error) {
     if (!error) {
       sweep();
@@ -517,7 +517,7 @@ void ClientCore::request_slot_map(const Words& command, int first_slot) {
   ++slot_map_requests_;
   auto request = std::make_shared<Request>();
   append_command(command, request->bytes);
-  request->deadline = now() + kSlotsEvery;
+  request->deadline = now() + kSlotsRefreshInterval;
   request->done = [this, first_slot](const ParsedReply& reply) {
     --slot_map_requests_;
     if (reply.ok()) {

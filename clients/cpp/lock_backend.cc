@@ -73,7 +73,7 @@ Status LockBackend::release(const ReleaseRequest& request) {
 
 Result<uint64_t> LockBackend::resume_acquire(AcquireRequest& request,
                                              client::LeaseClock::time_point end,
-                                             const IsOver& is_over) {
+                                             const ShouldGiveUp& is_over) {
   constexpr std::chrono::milliseconds kPause(50);
   for (;;) {
     const Duration remaining = Duration::nanos((end - client::LeaseClock::now()).count());

@@ -109,9 +109,9 @@ class LockBackend {
   // - kTimeout: the lock did not become free in time (kPreconditionFailed if `wait` was zero).
   // - kUnavailable or kUnknownOutcome: no node responded, or the call gave up. The lock may still
   //   be granted, so the caller must call cancel_acquire().
-  using IsOver = std::function<bool()>;
+  using ShouldGiveUp = std::function<bool()>;
   [[nodiscard]] virtual Result<uint64_t> acquire(AcquireRequest& request,
-                                                 const IsOver& is_over) = 0;
+                                                 const ShouldGiveUp& is_over) = 0;
   // Cancels a lock request whose outcome is unknown. Returns the token if the lock had already been
   // granted, and otherwise 0.
   [[nodiscard]] virtual Result<uint64_t> cancel_acquire(const AcquireRequest& request) = 0;
@@ -146,7 +146,7 @@ class LockBackend {
   // Fails with kTimeout at the deadline `end`, or with kUnknownOutcome if no node has responded.
   [[nodiscard]] Result<uint64_t> resume_acquire(AcquireRequest& request,
                                                 client::LeaseClock::time_point end,
-                                                const IsOver& is_over);
+                                                const ShouldGiveUp& is_over);
 };
 
 // VerbLockBackend: the code that the embedded and the remote backend share. It maps each operation

@@ -27,7 +27,7 @@ using client::time_until;
 // because the client's connection closed.
 constexpr std::chrono::milliseconds kPause(50);
 // How often a waiting call checks whether it should give up.
-constexpr std::chrono::milliseconds kBetweenChecks(100);
+constexpr std::chrono::milliseconds kCancelCheckInterval(100);
 
 std::string new_owner_name() {
   char host[129] = {};
@@ -61,7 +61,8 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   //   remaining wait time.
   // - The idempotency key expired during a long wait. resume_acquire() finds out the request's
   // state.
-  Result<uint64_t> acquire(locks::AcquireRequest& acquire_request, const IsOver& is_over) override {
+  Result<uint64_t> acquire(locks::AcquireRequest& acquire_request,
+                           const ShouldGiveUp& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(acquire_request.wait);
     for (;;) {
       const wire::RequestRef request = with_acquire_command(acquire_request, [&](const auto& verb) {
@@ -137,7 +138,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
     return request;
   }
 
-  Response exchange(const wire::RequestRef& request, const IsOver& is_over) {
+  Response exchange(const wire::RequestRef& request, const ShouldGiveUp& is_over) {
     std::promise<Response> promise;
     std::future<Response> response = promise.get_future();
     request->done = [this, &sent_request = *request,
@@ -145,7 +146,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
       promise.set_value({read(std::move(reply), sent_request), sent_request.has_unknown_outcome});
     };
     core_->submit(request);
-    while (is_over && response.wait_for(kBetweenChecks) != std::future_status::ready) {
+    while (is_over && response.wait_for(kCancelCheckInterval) != std::future_status::ready) {
       if (is_over()) {
         core_->cancel(request);
         break;

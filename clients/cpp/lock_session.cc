@@ -199,7 +199,7 @@ using client::nanos;
 // earlier releases to complete.
 constexpr std::chrono::milliseconds kPauseMax(50);
 // After a failed renewal, the next attempt follows within this time, however long the lease is.
-constexpr std::chrono::nanoseconds kRetryMax = std::chrono::seconds(1);
+constexpr std::chrono::nanoseconds kRenewRetryDelayMax = std::chrono::seconds(1);
 
 }  // namespace
 
@@ -280,7 +280,7 @@ void LockSession::State::renew_loop() {
     if (is_flushed) {
       pause = nanos(options.lease) / 3;
     } else {
-      pause = std::min(nanos(options.lease) / 20, kRetryMax);
+      pause = std::min(nanos(options.lease) / 20, kRenewRetryDelayMax);
     }
     lost = lost || is_lease_lost;
     if ((is_lease_lost || (is_flushed && detect_broken(*renewed))) && options.on_lost) {

@@ -17,7 +17,7 @@ class FailingBackend final : public locks::LockBackend {
     return status;
   }
   void close() override {}
-  Result<uint64_t> acquire(locks::AcquireRequest&, const IsOver&) override { return status; }
+  Result<uint64_t> acquire(locks::AcquireRequest&, const ShouldGiveUp&) override { return status; }
   Result<uint64_t> cancel_acquire(const locks::AcquireRequest&) override { return status; }
   Result<uint64_t> downgrade(const std::string&) override { return status; }
   Result<LockInfo> info(const std::string&) override { return status; }

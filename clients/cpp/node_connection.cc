@@ -17,7 +17,7 @@ using asio::ip::tcp;
 constexpr size_t kReadBytes = 64u << 10;
 // Commands are batched into one socket write until the batch reaches this size.
 constexpr size_t kWriteBytesMax = 1u << 20;
-constexpr auto kRest = std::chrono::milliseconds(100);
+constexpr auto kReconnectDelay = std::chrono::milliseconds(100);
 
 // Appends the request's command to `out`. A retried write also gets "AGE ms", the time since its
 // first attempt. The cluster remembers idempotency keys only for a limited time, so it rejects a
@@ -151,7 +151,7 @@ void NodeConnection::on_connected() {
 // executed with the wrong identity or keyspace.
 void NodeConnection::send_handshake() {
   read();
-  state_ = settings_.handshake_commands == 0 ? State::kOpen : State::kGreeting;
+  state_ = settings_.handshake_commands == 0 ? State::kOpen : State::kHandshaking;
   socket_->out = settings_.handshake;
   awaiting_reply_.assign(settings_.handshake_commands, nullptr);
   write();
@@ -273,7 +273,7 @@ void NodeConnection::reset_connection() {
 
 void NodeConnection::fail(const std::string& problem, Code code) {
   reset_connection();
-  backoff_until_ = now() + kRest;
+  backoff_until_ = now() + kReconnectDelay;
   std::vector<RequestRef> lost;
   for (std::deque<RequestRef>* const queue : {&awaiting_reply_, &unsent_}) {
     for (RequestRef& request : *queue) {

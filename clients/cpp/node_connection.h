@@ -48,8 +48,8 @@ class PushReceiver {
 // Request: one call of a client, including the state of its retries.
 struct Request {
   enum class RetryPolicy : uint8_t {
-    kFreely,     // safe to retry: a read, or a write with an idempotency key
-    kIfNotDone,  // retry only if the last attempt is known to have had no effect
+    kIdempotent,    // safe to retry: a read, or a write with an idempotency key
+    kIfNotApplied,  // retry only if the last attempt is known to have had no effect
   };
 
   std::string bytes;
@@ -59,7 +59,7 @@ struct Request {
   size_t age_offset = 0;
   size_t words = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
   int slot = -1;     // hash slot of its key; -1: any node
-  RetryPolicy retry_policy = RetryPolicy::kFreely;
+  RetryPolicy retry_policy = RetryPolicy::kIdempotent;
   bool is_write = false;
   Time deadline;
   UniqueFunction<void(ParsedReply)> done;  // called once with the result, and empty afterwards
@@ -133,7 +133,7 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   [[nodiscard]] Time backoff_until() const { return backoff_until_; }
 
  private:
-  enum class State : uint8_t { kIdle, kConnecting, kGreeting, kOpen };
+  enum class State : uint8_t { kIdle, kConnecting, kHandshaking, kOpen };
   using Stream = boost::asio::ssl::stream<boost::asio::ip::tcp::socket&>;
   using Error = boost::system::error_code;
 

@@ -9,7 +9,7 @@
 
 namespace quorate {
 
-using Begun = std::shared_ptr<Pending<std::unique_ptr<Watch>>::Slot>;
+using WatchStartSlot = std::shared_ptr<Pending<std::unique_ptr<Watch>>::Slot>;
 
 namespace {
 
@@ -48,7 +48,7 @@ Change change_of(Reply& event) {
 // the user's Watch share ownership of this object.
 class RemoteWatch final : public Watch::State, public wire::PushReceiver {
  public:
-  RemoteWatch(std::string_view prefix, std::string_view after, Begun started)
+  RemoteWatch(std::string_view prefix, std::string_view after, WatchStartSlot started)
       : State(after), prefix_(prefix), cursor_(after), begun_(std::move(started)) {}
 
   // ---- on the client's thread -------------------------------------------------------------------
@@ -63,7 +63,7 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
     // An event without a key only advances the cursor. The first such event confirms that the watch
     // has started.
     advance_cursor(cursor_);
-    if (const Begun started = std::exchange(begun_, nullptr)) {
+    if (const WatchStartSlot started = std::exchange(begun_, nullptr)) {
       started->fill(std::make_unique<Watch>(self_.lock()));
     }
   }
@@ -83,7 +83,7 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
       core_ = nullptr;
       request_.reset();
     }
-    if (const Begun started = std::exchange(begun_, nullptr)) {
+    if (const WatchStartSlot started = std::exchange(begun_, nullptr)) {
       started->fill(status);
     }
     end_with(status);
@@ -114,7 +114,7 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
   const std::string prefix_;
   std::string cursor_;  // position after the last event received; I/O thread only
   std::weak_ptr<RemoteWatch> self_;
-  Begun begun_;  // null once the watch has started
+  WatchStartSlot begun_;  // null once the watch has started
 
   std::mutex mutex_;                  // guards the members below
   wire::ClientCore* core_ = nullptr;  // null once the watch has ended

@@ -381,7 +381,7 @@ Result<TxnResult> Database::txn(Txn txn, WriteOptions options) {
 
 namespace {
 
-constexpr uint32_t kKeyspacesOfPage = 1000;
+constexpr uint32_t kKeyspacesPerPage = 1000;
 
 KeyspaceInfo info_of(const kv::Keyspace& keyspace) {
   return {keyspace.name, static_cast<uint32_t>(keyspace.partitions.size()),
@@ -489,28 +489,30 @@ Result<bool> Database::drop_index(std::string index) {
 }
 
 Result<std::vector<IndexInfo>> Database::indexes() {
-  using Infos = std::vector<IndexInfo>;
-  return state_->run_blocking<Infos>([](kv::Api& api, kv::KeyspaceId keyspace, Done<Infos> done) {
-    api.indexes({keyspace}, {},
-                adapt_callback<Infos>(
-                    std::move(done), [](const kv::IndexList& list, const state::AnswerOrigin&) {
-                      Infos infos;
-                      for (const kv::IndexList::Index& it : list.indexes) {
-                        infos.push_back({std::string(it.name), std::string(it.path), it.unique,
-                                         std::string(kv::name_of(it.stage)), it.entries});
-                      }
-                      return infos;
-                    }));
-  });
+  using IndexInfos = std::vector<IndexInfo>;
+  return state_->run_blocking<IndexInfos>(
+      [](kv::Api& api, kv::KeyspaceId keyspace, Done<IndexInfos> done) {
+        api.indexes({keyspace}, {},
+                    adapt_callback<IndexInfos>(
+                        std::move(done), [](const kv::IndexList& list, const state::AnswerOrigin&) {
+                          IndexInfos infos;
+                          for (const kv::IndexList::Index& it : list.indexes) {
+                            infos.push_back({std::string(it.name), std::string(it.path), it.unique,
+                                             std::string(kv::name_of(it.stage)), it.entries});
+                          }
+                          return infos;
+                        }));
+      });
 }
 
 // ---- changes ------------------------------------------------------------------------------------
 
 Result<std::unique_ptr<Watch>> Database::watch(std::string prefix, std::string after) {
-  using Made = std::unique_ptr<Watch>;
-  return state_->run_blocking<Made>([&](kv::Api&, kv::KeyspaceId keyspace, Done<Made> done) {
-    state_->host->watches().start(keyspace, prefix, after, std::move(done));
-  });
+  using WatchPtr = std::unique_ptr<Watch>;
+  return state_->run_blocking<WatchPtr>(
+      [&](kv::Api&, kv::KeyspaceId keyspace, Done<WatchPtr> done) {
+        state_->host->watches().start(keyspace, prefix, after, std::move(done));
+      });
 }
 
 // ---- keyspaces ----------------------------------------------------------------------------------
@@ -546,7 +548,7 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
     const std::string after = all.empty() ? "" : all.back().name;
     const auto page = call_keyspaces<kv::Keyspaces::KeyspacePage>(
         *state_->host,
-        [&](kv::Keyspaces& it, auto done) { it.list(after, kKeyspacesOfPage, std::move(done)); });
+        [&](kv::Keyspaces& it, auto done) { it.list(after, kKeyspacesPerPage, std::move(done)); });
     RETURN_IF_ERROR(page);
     for (const kv::Keyspace& each : page->keyspaces) {
       all.push_back(info_of(each));

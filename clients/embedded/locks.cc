@@ -43,7 +43,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
 
   // While the group has no leader, the request is retried with the same idempotency key until the
   // wait time is over.
-  Result<uint64_t> acquire(locks::AcquireRequest& request, const IsOver& is_over) override {
+  Result<uint64_t> acquire(locks::AcquireRequest& request, const ShouldGiveUp& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(request.wait);
     bool is_retry = false;
     for (;;) {
@@ -115,7 +115,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
   // This function may give up and return before its callback runs. The promise is therefore in a
   // shared_ptr, which the callback keeps alive.
   Result<uint64_t> acquire_and_wait(const locks::AcquireRequest& request, bool is_retry,
-                                    const IsOver& is_over) {
+                                    const ShouldGiveUp& is_over) {
     const auto promise = std::make_shared<std::promise<Result<uint64_t>>>();
     std::future<Result<uint64_t>> token = promise->get_future();
     std::promise<uint64_t> wait_id_promise;

@@ -19,17 +19,17 @@ namespace {
 
 namespace json = boost::json;
 
-constexpr Duration kPauseFirst = Duration::millis(20);
+constexpr Duration kInitialRetryBackoff = Duration::millis(20);
 constexpr Duration kPauseMax = Duration::millis(500);
 // Between attempts, the client sleeps in slices of this length, and checks for cancellation
 // (HttpRequest::is_cancelled) after each.
-constexpr Duration kPausePiece = Duration::millis(50);
+constexpr Duration kBackoffSleepSlice = Duration::millis(50);
 // During a blocking call, the client checks at this interval that the node is still alive.
-constexpr Duration kBetweenProbes = Duration::seconds(2);
+constexpr Duration kLivenessProbeInterval = Duration::seconds(2);
 // The timeout of one liveness check (probe) during a blocking call. The client abandons the node
-// after kSilencesMax consecutive timeouts.
+// after kFailedProbesMax consecutive timeouts.
 constexpr Duration kProbeTimeout = Duration::seconds(1);
-constexpr int kSilencesMax = 3;
+constexpr int kFailedProbesMax = 3;
 constexpr std::string_view kTimeoutHeader = "Quorate-Timeout";
 constexpr std::string_view kIdentityHeader = "Quorate-Cluster";
 
@@ -213,7 +213,7 @@ struct HttpClient::State {
   // that failed suddenly, leaves its connections open, so this probes the node on a second
   // connection.
   bool should_keep_waiting() {
-    if (now() - probed_at < kBetweenProbes) {
+    if (now() - probed_at < kLivenessProbeInterval) {
       return true;
     }
     if (probe == nullptr) {
@@ -223,7 +223,7 @@ struct HttpClient::State {
     if (probe->attempt({.target = "/healthz"}, kProbeTimeout).progress == SendProgress::kAnswered) {
       failed_probes = 0;
       discover_nodes();  // the call may wait for long, so keep the list of nodes current
-    } else if (++failed_probes == kSilencesMax) {
+    } else if (++failed_probes == kFailedProbesMax) {
       return false;
     }
     probed_at = now();
@@ -277,7 +277,8 @@ struct HttpClient::State {
     const Instant end = now() + Duration::nanos(half + prng.between(0, half));
     for (Duration left = end - now(); left > Duration() && !is_cancelled(request);
          left = end - now()) {
-      std::this_thread::sleep_for(std::chrono::nanoseconds(std::min(left, kPausePiece).nanos()));
+      std::this_thread::sleep_for(
+          std::chrono::nanoseconds(std::min(left, kBackoffSleepSlice).nanos()));
     }
     return now() < deadline;
   }
@@ -294,7 +295,7 @@ struct HttpClient::State {
   bool was_wait_interrupted = false;  // see HttpClient::was_wait_interrupted()
   int failed_probes = 0;              // consecutive probes without a response
   Instant probed_at;
-  Duration next_backoff = kPauseFirst;
+  Duration next_backoff = kInitialRetryBackoff;
 };
 
 HttpClient::HttpClient(Options options) : state_(std::make_unique<State>(std::move(options))) {
@@ -312,7 +313,7 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
     return Status(Code::kInvalidArgument, "no node is given");
   }
   const Instant deadline = now() + state_->options.timeout;
-  state_->next_backoff = kPauseFirst;
+  state_->next_backoff = kInitialRetryBackoff;
   Status last;
   const Instant started_at = now();
   HttpRequest sent = request;  // the call with the headers of this attempt

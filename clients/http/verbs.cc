@@ -15,7 +15,7 @@ using verb::Field;
 
 namespace {
 
-constexpr std::string_view kCoded = "_base64";
+constexpr std::string_view kBase64NameSuffix = "_base64";
 
 // A request is converted to a tree of values before it is formatted. A `RequestValue` is one
 // element of that tree: the whole request, a field, or a list item.
@@ -345,7 +345,9 @@ void JsonResponseDecoder::visit(std::string_view name, verb::MutableValueRef val
     case ValueKind::kNumber: return value.set_number(number(name).value_or(value.number()));
     case ValueKind::kEnum:
       return value.set_number(choice(name, type.names).value_or(value.number()));
-    case ValueKind::kWord: (void)type.parse(text(name).value_or(""), value.address); return;
+    case ValueKind::kStringEncoded:
+      (void)type.parse(text(name).value_or(""), value.address);
+      return;
     case ValueKind::kList:
       for (const json::value& item : items(name)) {
         JsonResponseDecoder(item, body_).visit("", value.add_item(), verb::kAnyValue);
@@ -404,7 +406,7 @@ JsonResponseDecoder::Pairs JsonResponseDecoder::pairs(std::string_view name) con
   if (const json::value* const map = find(name); map != nullptr && map->is_object()) {
     for (const json::key_value_pair& pair : map->get_object()) {
       std::string_view key = pair.key();
-      key.remove_suffix(key.ends_with(kCoded) ? kCoded.size() : 0);
+      key.remove_suffix(key.ends_with(kBase64NameSuffix) ? kBase64NameSuffix.size() : 0);
       pairs.emplace_back(key, JsonResponseDecoder(*map, body_).text(key).value_or(""));
     }
   }
@@ -420,7 +422,7 @@ std::optional<std::string_view> JsonResponseDecoder::text(std::string_view name)
   if (const json::value* const plain = find(name); plain != nullptr && plain->is_string()) {
     return std::string_view(plain->get_string());
   }
-  const json::value* const encoded = find(std::string(name).append(kCoded));
+  const json::value* const encoded = find(std::string(name).append(kBase64NameSuffix));
   if (encoded == nullptr || !encoded->is_string()) {
     return std::nullopt;
   }

@@ -14,13 +14,13 @@
 namespace quorate::cli {
 namespace {
 
-constexpr std::chrono::milliseconds kAskInterval{500};
+constexpr std::chrono::milliseconds kTargetFetchInterval{500};
 constexpr std::chrono::milliseconds kSyncInterval{400};
 constexpr std::chrono::seconds kReportInterval{10};
 constexpr std::chrono::milliseconds kRetryPause{500};
 // The archiver alternates between copying the log and copying a base backup, in time slices of this
 // length, so that neither starves the other.
-constexpr std::chrono::milliseconds kTurnLength{100};
+constexpr std::chrono::milliseconds kCopyTimeSlice{100};
 // A new log file is started at this size. Finished files never change, so incremental copies of the
 // archive can skip them.
 constexpr uint64_t kLogFileBytesMax = 64ull * 1024 * 1024;
@@ -146,7 +146,7 @@ Result<bool> Archiver::run_round() {
 // ---- the log ------------------------------------------------------------------------------------
 
 Status Archiver::fetch_target_position() {
-  fetch_target_at_ = Clock::now() + kAskInterval;
+  fetch_target_at_ = Clock::now() + kTargetFetchInterval;
   const Result<FileHeader> cluster = fetch_position(context_);
   RETURN_IF_ERROR(cluster);
   if (!written_.cluster.empty() && written_.cluster != cluster->cluster) {
@@ -203,7 +203,7 @@ void Archiver::record_gap(const std::string& reason) {
 }
 
 Status Archiver::copy_log() {
-  const Clock::time_point round_deadline = Clock::now() + kTurnLength;
+  const Clock::time_point round_deadline = Clock::now() + kCopyTimeSlice;
   while (target_.has_value() && Clock::now() < round_deadline) {
     bool is_target_reached = true;
     for (uint32_t group = 0; group < target_->indexes.size(); ++group) {
@@ -242,7 +242,7 @@ Status Archiver::copy_log() {
 Status Archiver::write(const Block& block) {
   if (!log_.has_value()) {
     Result<BlockWriter> file =
-        BlockWriter::create(archive_.new_log_path(), BlockWriter::Mode::kGrowing);
+        BlockWriter::create(archive_.new_log_path(), BlockWriter::Mode::kWriteInPlace);
     RETURN_IF_ERROR(file);
     log_.emplace(std::move(*file));
     RETURN_IF_ERROR(
@@ -308,7 +308,7 @@ Status Archiver::copy_base() {
                                             BackupJob::Options{.timeline = written_.timeline},
                                             silent_progress_);
   }
-  for (const auto round_deadline = Clock::now() + kTurnLength;
+  for (const auto round_deadline = Clock::now() + kCopyTimeSlice;
        base_job_ != nullptr && Clock::now() < round_deadline;) {
     const Result<bool> is_complete = base_job_->step();
     const Code code = is_complete.status().code();

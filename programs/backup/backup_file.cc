@@ -87,7 +87,7 @@ Result<BlockWriter> BlockWriter::create(const std::string& path, Mode mode) {
   struct stat file_stat {};
   writer.is_pipe_ =
       path == "-" || (::stat(path.c_str(), &file_stat) == 0 && !S_ISREG(file_stat.st_mode));
-  const std::string name = writer.is_pipe_ || mode == Mode::kGrowing ? path : path + ".part";
+  const std::string name = writer.is_pipe_ || mode == Mode::kWriteInPlace ? path : path + ".part";
   if (name != path) {
     (void)::unlink(name.c_str());  // a file that an interrupted backup has left
   }
@@ -150,7 +150,7 @@ Status BlockWriter::sync() {
   if (std::fflush(file_.get()) != 0 || (!is_pipe_ && ::fsync(::fileno(file_.get())) != 0)) {
     return system::write_error(path_);
   }
-  if (mode_ == Mode::kGrowing && !unfinished_path_.empty()) {
+  if (mode_ == Mode::kWriteInPlace && !unfinished_path_.empty()) {
     RETURN_IF_ERROR(system::sync_path(std::filesystem::path(path_).parent_path().string()));
     unfinished_path_.clear();
   }

@@ -77,8 +77,8 @@ struct LogEntry {
 class BlockWriter {
  public:
   enum class Mode : uint8_t {
-    kWhole,    // the file gets its name in finish(); "-" and pipes are written directly
-    kGrowing,  // readers see it at once; it is removed again unless sync() has succeeded
+    kWhole,         // the file gets its name in finish(); "-" and pipes are written directly
+    kWriteInPlace,  // readers see it at once; it is removed again unless sync() has succeeded
   };
   // Creates a file that only its owner can read.
   [[nodiscard]] static Result<BlockWriter> create(const std::string& path, Mode mode);

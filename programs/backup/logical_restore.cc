@@ -77,7 +77,7 @@ class RebuiltGroupEndpoint final : public RedisEndpoint {
 // Returns a hash tag whose keys are in the same slot as `key`. A temporary key needs this tag so
 // that it can be renamed to `key`.
 const std::string& hash_tag_for(std::string_view key) {
-  static const Strings kTags = [] {
+  static const Strings kHashTagBySlot = [] {
     Strings tags(kSlots);
     for (uint32_t number = 0, missing = kSlots; missing > 0; ++number) {
       std::string tag = "{" + std::to_string(number) + "}";
@@ -88,7 +88,7 @@ const std::string& hash_tag_for(std::string_view key) {
     }
     return tags;
   }();
-  return kTags[slot_of(key)];
+  return kHashTagBySlot[slot_of(key)];
 }
 
 // Counts how many keys an AtomicKeyWriter has stored, and how many it has skipped because a client
@@ -124,7 +124,7 @@ class KeyCountingEndpoint final : public RedisEndpoint {
 
 constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit of HPEXPIREAT
 constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
-constexpr int64_t kRemainderTtlMillis = 3'600'000;
+constexpr int64_t kLeftoverKeyTtlMillis = 3'600'000;
 
 // AtomicKeyWriter builds each collection under a temporary key, which must expire if the restore is
 // killed. If that key is evicted meanwhile, the next command recreates it without a TTL. So
@@ -142,7 +142,7 @@ class StagedKeyExpirer final : public RedisEndpoint {
     }
     std::vector<Strings> all_commands = commands;
     for (const std::string& key : keys) {
-      all_commands.push_back({"PEXPIRE", key, std::to_string(kRemainderTtlMillis), "NX"});
+      all_commands.push_back({"PEXPIRE", key, std::to_string(kLeftoverKeyTtlMillis), "NX"});
     }
     Result<std::vector<ReplyTree>> replies = target_.run(all_commands);
     RETURN_IF_ERROR(replies);
@@ -235,9 +235,9 @@ class AtomicKeyWriter final : public KeySink {
       }
     }
     failures.merge(writer_.failures);
-    for (size_t at = 0; at < staged_.size(); at += kKeysAtOnce) {
-      RETURN_IF_ERROR(
-          rename(std::span(staged_).subspan(at).first(std::min(kKeysAtOnce, staged_.size() - at))));
+    for (size_t at = 0; at < staged_.size(); at += kKeysPerPipeline) {
+      RETURN_IF_ERROR(rename(
+          std::span(staged_).subspan(at).first(std::min(kKeysPerPipeline, staged_.size() - at))));
     }
     return Status::success();
   }
@@ -248,7 +248,7 @@ class AtomicKeyWriter final : public KeySink {
     std::vector<Strings> commands;
     for (const StagedKey& staged : staged_) {
       commands.push_back({"DEL", staged.name});
-      if (commands.size() == kKeysAtOnce || &staged == &staged_.back()) {
+      if (commands.size() == kKeysPerPipeline || &staged == &staged_.back()) {
         (void)target_.run(std::exchange(commands, {}));
       }
     }
@@ -285,7 +285,7 @@ class AtomicKeyWriter final : public KeySink {
     std::vector<const StagedKey*> ready;
     for (size_t at = 0; at < staged_keys.size(); ++at) {
       const StagedKey& staged = staged_keys[at];
-      const bool is_complete = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
+      const bool is_complete = staged.is_created && (*ttls)[at].number > kLeftoverKeyTtlMillis;
       if (staged.is_created && !is_complete && !staged.has_expired()) {
         failures.emplace(staged.key, "the key was evicted or expired while it was being copied");
       }

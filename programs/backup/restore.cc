@@ -352,10 +352,10 @@ Status restore_all(CommandContext& context, const RestorePlan& plan,
 
 Status restore_plan(CommandContext& context, const RestorePlan& plan, LogicalRestoreOptions options,
                     ProgressReporter& progress, RestoreCounts& restored) {
-  constexpr uint64_t kClocksDifferMillis = 1'000;
+  constexpr uint64_t kClockSkewMillisMax = 1'000;
   const Result<FileHeader> cluster = fetch_position(context);
   RETURN_IF_ERROR(cluster);
-  if (cluster->position.at_ms + kClocksDifferMillis < plan.as_of_ms()) {
+  if (cluster->position.at_ms + kClockSkewMillisMax < plan.as_of_ms()) {
     return Status(Code::kPreconditionFailed,
                   "the clock of the cluster shows " + format_time(cluster->position.at_ms) +
                       ", which is before the time of the backup, " + format_time(plan.as_of_ms()) +

@@ -27,7 +27,7 @@ namespace quorate::cli {
 namespace {
 
 // If a command is still retrying after this time, it prints the reason for the delay.
-constexpr Duration kSilence = Duration::seconds(1);
+constexpr Duration kRetryWarningDelay = Duration::seconds(1);
 
 constexpr FlagSpec kCommonFlags[] = {
     {"--node", "HOST:PORT,...",
@@ -166,7 +166,8 @@ constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
     {"receive", "consume"}};
 
 // Returns a retry callback that prints, once, what the command is waiting for. It prints after
-// kSilence, or at once if all addresses refuse the connection, because then waiting rarely helps.
+// kRetryWarningDelay, or at once if all addresses refuse the connection, because then waiting
+// rarely helps.
 std::function<void(const Status&, Duration)> retry_reporter(const client::Options& options,
                                                             ConsoleIo& io) {
   return [&io, has_warned = false, refused = size_t{0}, nodes = options.nodes.size(),
@@ -174,7 +175,7 @@ std::function<void(const Status&, Duration)> retry_reporter(const client::Option
     if (last.reason() == Reason::kCannotConnect) {
       ++refused;
     }
-    if (!has_warned && (elapsed >= kSilence || refused >= nodes)) {
+    if (!has_warned && (elapsed >= kRetryWarningDelay || refused >= nodes)) {
       io.error("waiting for up to " + format_duration(static_cast<uint64_t>(max.millis())) + ": " +
                last.message() + "\n");
       has_warned = true;
@@ -246,15 +247,15 @@ std::string_view hint_for(const Status& status) {
   }
   // Most of the texts that are searched for below come from OpenSSL. If OpenSSL changes them, the
   // error is still shown, only without the advice.
-  constexpr std::string_view kOtherHost =
+  constexpr std::string_view kHostMismatchHint =
       "\nThe node's certificate does not name this host: create it again with "
       "'quorate certs node NUMBER --hosts HOST'.";
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
       {"not for HTTP", "\nBy default, a node serves HTTP on port 8001."},
       {"certificate has expired",
        "\nThe node needs a new certificate: run 'quorate certs' on the machine with ca.key."},
-      {"hostname mismatch", kOtherHost},
-      {"address mismatch", kOtherHost},
+      {"hostname mismatch", kHostMismatchHint},
+      {"address mismatch", kHostMismatchHint},
       {"certificate verify failed",
        "\nSpecify the CA that signed the nodes' certificates: --tls-authority FILE"},
       {"wrong version number",

@@ -252,14 +252,14 @@ std::string expand_template(std::string_view pattern, const json::object& answer
 // 4200 ms". Absolute timestamps are omitted, because the answer also gives them as relative times.
 std::string format_fields(const json::object& answer) {
   // A number of milliseconds above this limit (31 years) is a Unix timestamp, not a duration.
-  constexpr uint64_t kLongestSpan = 1'000'000'000'000;
+  constexpr uint64_t kDurationMillisMax = 1'000'000'000'000;
   std::vector<std::vector<std::string>> rows;
   for (const auto& field : answer) {
     const json::value& value = field.value();
     const std::string key(field.key());
     std::string name = key;
     const bool is_time = name.ends_with("_ms");
-    if (is_time && get_number(answer, key) > kLongestSpan) {
+    if (is_time && get_number(answer, key) > kDurationMillisMax) {
       continue;
     }
     name.resize(name.size() - (is_time ? 3 : 0));

@@ -94,8 +94,9 @@ namespace {
 
 constexpr int kOffsetStep = 10;
 constexpr int kOffsetMax = 900;
-constexpr Duration kStartMax = Duration::seconds(60);  // generous, for a heavily loaded machine
-constexpr size_t kLogBytes = 1'500;                    // log tail shown if a node does not start
+constexpr Duration kClusterStartTimeout =
+    Duration::seconds(60);           // generous, for a heavily loaded machine
+constexpr size_t kLogBytes = 1'500;  // log tail shown if a node does not start
 constexpr int kReportTries = 50;
 constexpr std::chrono::milliseconds kReportPause(100);
 
@@ -200,7 +201,8 @@ Status LocalCluster::await_node(int node) {
   for (const system::Supervisor::Exit& exit : processes_.poll()) {
     RETURN_IF_ERROR(exit.status);
   }
-  client::HttpClient http({.nodes = {addresses()[index_of(node)]}, .timeout = kStartMax});
+  client::HttpClient http(
+      {.nodes = {addresses()[index_of(node)]}, .timeout = kClusterStartTimeout});
   const auto should_stop = [this, node] {  // the node has exited, or the user has interrupted
     (void)processes_.poll();
     return system::StopSignal::is_pending() || processes_.pid(index_of(node)) == 0;

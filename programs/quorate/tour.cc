@@ -214,8 +214,8 @@ Result<FailoverResult> increment_through_failover(LocalCluster& cluster, const s
   return failover;
 }
 
-constexpr Duration kCommandMax = Duration::seconds(60);
-constexpr int kKeyMillis = 200;  // interval of the check for signals while waiting for Enter
+constexpr Duration kShellCommandTimeout = Duration::seconds(60);
+constexpr int kSignalPollMillis = 200;  // interval of the check for signals while waiting for Enter
 
 // Returns the environment for the commands of the tour. If the tour runs its own cluster, the
 // caller's QUORATE_* variables are dropped, because they describe another cluster.
@@ -327,7 +327,8 @@ class Tour {
     const std::string line =
         "command -v xdg-open && { setsid xdg-open http://" + nodes_[0] + " >/dev/null 2>&1 & }";
     return is_interactive_ && has_display &&
-           run_shell_command(line, folder_, make_environment(folder_, "", true), kCommandMax)
+           run_shell_command(line, folder_, make_environment(folder_, "", true),
+                             kShellCommandTimeout)
                    .code == 0;
   }
 
@@ -337,7 +338,7 @@ class Tour {
         return true;
       }
       if (run_shell_command(expand_placeholders(chapter.precondition), folder_, environment_,
-                            kCommandMax)
+                            kShellCommandTimeout)
               .code != 0) {
         continue;
       }
@@ -394,7 +395,7 @@ class Tour {
   void close() {
     if (!owns_cluster_) {
       const ProcessOutput output =
-          run_shell_command(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
+          run_shell_command(std::string(kTourCleanUp), folder_, environment_, kShellCommandTimeout);
       if (output.code == 0) {
         context_.print("\nThe tour has removed its keys and its queue.\n");
       } else {
@@ -436,7 +437,8 @@ class Tour {
     if (!wait_for_enter()) {
       return true;
     }
-    const ProcessOutput output = run_shell_command(command, folder_, environment_, kCommandMax);
+    const ProcessOutput output =
+        run_shell_command(command, folder_, environment_, kShellCommandTimeout);
     context_.print(indented(output.text));
     if (system::StopSignal::is_pending()) {
       return true;
@@ -464,7 +466,7 @@ class Tour {
     std::string line;
     for (char byte = 0; byte != '\n' && !should_stop();) {
       pollfd poll_fd = {STDIN_FILENO, POLLIN, 0};
-      if (poll(&poll_fd, 1, kKeyMillis) > 0) {
+      if (poll(&poll_fd, 1, kSignalPollMillis) > 0) {
         has_quit_ |= read(STDIN_FILENO, &byte, 1) <= 0;
         line += byte;
       }

@@ -178,7 +178,7 @@ void warn_about_invalid_patterns(const TestSpec& test, std::vector<std::string>&
 // is `PROGRAM --gtest_filter=Suite.name --gtest_also_run_disabled_tests`, followed by any arguments
 // that the project adds.
 constexpr std::string_view kFilter = "--gtest_filter=";
-constexpr std::string_view kDisabledToo = "--gtest_also_run_disabled_tests";
+constexpr std::string_view kRunDisabledFlag = "--gtest_also_run_disabled_tests";
 constexpr std::string_view kSkipped = "\\[  SKIPPED \\]";
 
 // Returns true if the test is a single GoogleTest case that can share a process with others. CTest
@@ -193,7 +193,7 @@ bool is_gtest_case(const TestSpec& test) {
        rules.skip_patterns == std::vector<std::string>{std::string(kSkipped)});
   return command.words.size() >= 3 && command.words[1].starts_with(kFilter) &&
          command.words[1].find_first_of("*?:-", kFilter.size()) == std::string::npos &&
-         command.words[2] == kDisabledToo && has_plain_rules && test.locks.empty() &&
+         command.words[2] == kRunDisabledFlag && has_plain_rules && test.locks.empty() &&
          test.resource_groups.empty() && !test.is_serial && test.slots == 1 &&
          test.run_after.empty() && test.prerequisites.empty() && command.required_files.empty() &&
          test.unrunnable_reason.empty();

@@ -175,7 +175,7 @@ void ExternalToolMonitor::end(ProcessExit process_exit, Instant now) {
   const std::string error = child_.start_error();
   exit_event.process_exit.could_not_start = !error.empty();
   if (!error.empty()) {
-    report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
+    report.message = std::string(kCannotRunPrefix) + process_.command.words.front() + ": " + error;
   } else if (timed_out_) {
     report.message = time_limit_message(process_.command.time_limit);
   } else if (!status.ok() && (report.outcome == Outcome::kPassed ||

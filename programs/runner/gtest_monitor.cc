@@ -145,7 +145,7 @@ namespace {
 constexpr size_t kArgumentBytesMax = 120 * 1024;
 // The minimum duration recorded for a test. GoogleTest reports 0 ms for a fast test, but the
 // scheduler treats a duration of zero as "unknown".
-constexpr Duration kShortest = Duration::micros(100);
+constexpr Duration kTestDurationMin = Duration::micros(100);
 
 std::string flags_path(const std::string& report_path) { return report_path + ".flags"; }
 
@@ -212,7 +212,7 @@ void GtestMonitor::end(ProcessExit process_exit, Instant now) {
   for (const std::string& name : process_.names) {
     const auto found = reports_.find(name);
     if (found != reports_.end()) {
-      found->second.duration = std::max(found->second.duration, kShortest);
+      found->second.duration = std::max(found->second.duration, kTestDurationMin);
       emit({ProcessEvent::Type::kResult, process_.id, now, name, {}, found->second});
     }
   }
@@ -224,7 +224,7 @@ void GtestMonitor::end(ProcessExit process_exit, Instant now) {
   exit_event.report.output = parser_.rest();
   if (!error.empty()) {
     exit_event.report.message =
-        std::string(kCannotRun) + process_.command.words.front() + ": " + error;
+        std::string(kCannotRunPrefix) + process_.command.words.front() + ": " + error;
   } else if (timed_out_) {
     exit_event.report.message = time_limit_message(process_.command.time_limit);
   }

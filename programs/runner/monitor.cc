@@ -8,7 +8,7 @@ namespace {
 
 // The maximum number of reads from one pipe per iteration of the event loop. A process that writes
 // faster than we read must not starve the other processes or delay its own time limit.
-constexpr int kPiecesMax = 16;
+constexpr int kReadsPerPollMax = 16;
 
 // Compiles CTest's regular expressions. An invalid one is skipped and so never matches, as in
 // CTest. The user was already warned about it when the tests were listed.
@@ -46,7 +46,8 @@ bool ProcessMonitor::read(Instant now) {
 
 bool ProcessMonitor::read_output(StdStreamKind stream, Instant now) {
   for (int pieces = 0; child_.output(stream) >= 0; ++pieces) {
-    const auto bytes = pieces < kPiecesMax ? Child::read(child_.output(stream)) : std::nullopt;
+    const auto bytes =
+        pieces < kReadsPerPollMax ? Child::read(child_.output(stream)) : std::nullopt;
     if (!bytes) {
       return true;
     }
@@ -116,7 +117,7 @@ void SingleTestMonitor::end(ProcessExit process_exit, Instant now) {
   report.output = output_.text();
   if (!error.empty()) {
     report.outcome = Outcome::kFailed;
-    report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
+    report.message = std::string(kCannotRunPrefix) + process_.command.words.front() + ": " + error;
   } else {
     apply_verdict_rules(process_.command.rules, process_exit, report);
     if (timed_out_) {

@@ -18,7 +18,7 @@ namespace {
 
 // The maximum time to keep reading a process's output after it has exited. EOF may never come,
 // because a background process that it started can hold the pipe open.
-constexpr Duration kReadAfterEnd = Duration::seconds(1);
+constexpr Duration kOutputDrainTimeout = Duration::seconds(1);
 constexpr int kNotStartedCode = 127;  // as in shells
 
 // Returns why the command cannot run here, or "" if it can.
@@ -230,7 +230,7 @@ bool ProcessPool::supervise(ProcessSlot& slot, Instant now) const {
     // Check for the exit before reading, so that the read sees everything that the process wrote.
     slot.process_exit = slot.monitor->child().poll_exit();
     if (slot.process_exit) {
-      slot.read_deadline = now + kReadAfterEnd;
+      slot.read_deadline = now + kOutputDrainTimeout;
     }
   }
   const bool may_have_more = slot.monitor->read(now);

@@ -23,14 +23,15 @@ namespace {
 
 // A pytest process that exceeds its time limit first gets SIGABRT, on which it dumps the stacks of
 // all threads and exits. If it is still alive after this long, it gets SIGKILL.
-constexpr Duration kForStacks = Duration::seconds(2);
+constexpr Duration kStackDumpTimeout = Duration::seconds(2);
 
 Outcome outcome_of(std::string_view word) {
-  constexpr std::pair<std::string_view, Outcome> kWords[] = {{"passed", Outcome::kPassed},
-                                                             {"skipped", Outcome::kSkipped},
-                                                             {"xfailed", Outcome::kExpectedFailure},
-                                                             {"xpassed", Outcome::kUnexpectedPass}};
-  for (const auto& [known, outcome] : kWords) {
+  constexpr std::pair<std::string_view, Outcome> kOutcomeByName[] = {
+      {"passed", Outcome::kPassed},
+      {"skipped", Outcome::kSkipped},
+      {"xfailed", Outcome::kExpectedFailure},
+      {"xpassed", Outcome::kUnexpectedPass}};
+  for (const auto& [known, outcome] : kOutcomeByName) {
     if (known == word) {
       return outcome;
     }
@@ -307,7 +308,7 @@ void PytestMonitor::handle_message(const json::object& message, Instant now) {
 void PytestMonitor::handle_timeout(Instant now) {
   timed_out_ = true;
   child_.signal(was_aborted_ ? SIGKILL : SIGABRT);
-  deadline_ = was_aborted_ ? Instant::never() : now + kForStacks;
+  deadline_ = was_aborted_ ? Instant::never() : now + kStackDumpTimeout;
   was_aborted_ = true;
 }
 
@@ -318,7 +319,7 @@ void PytestMonitor::end(ProcessExit process_exit, Instant now) {
   const std::string error = child_.start_error();
   exit_event.process_exit.could_not_start = !error.empty();
   if (!error.empty()) {
-    exit_event.report.message = std::string(kCannotRun) + "pytest: " + error;
+    exit_event.report.message = std::string(kCannotRunPrefix) + "pytest: " + error;
   } else if (timed_out_ && !files_.empty()) {
     exit_event.report.message = time_limit_message(files_.front().command.time_limit);
   }

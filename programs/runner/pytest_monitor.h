@@ -32,7 +32,7 @@ struct PytestOptions {
 // Selects the fixtures that a pytest process tears down while it waits for its next test file.
 enum class TeardownScope : uint8_t {
   kAll,
-  kNotOfSession,  // keep the expensive session fixtures, as more files may come
+  kExceptSession,  // keep the expensive session fixtures, as more files may come
 };
 
 // Returns the path of the file that ProcessPool::stop() creates. While it exists, pytest processes

@@ -59,7 +59,7 @@ wrong command line.
 constexpr cli::FlagSpec kAuditFlags[] = {{"--after", "CHAIN", ""}, {"--with", "CHAIN", ""}};
 
 bool is_chain_hash(const std::string& text) {
-  return text.size() == kAuditStart.size() &&
+  return text.size() == kInitialChainHash.size() &&
          text.find_first_not_of("0123456789abcdef") == std::string::npos;
 }
 

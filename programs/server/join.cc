@@ -72,7 +72,7 @@ const json::value* find_own_entry(const json::object& status, const Config& conf
 // A machine may run several processes, each of which is a node. Operators only configure the node
 // id of the first; this function chooses the id of an additional process. The process keeps the
 // latest id that the cluster status lists for it. If that id was removed from the cluster, it
-// cannot be reused, so kRejoinStep is added.
+// cannot be reused, so kRejoinNodeIdStep is added.
 uint32_t usable_process_id(const json::object& status, const Config& config) {
   uint32_t usable = config.node;
   const json::value* const nodes = status.if_contains("nodes");
@@ -82,8 +82,8 @@ uint32_t usable_process_id(const json::object& status, const Config& config) {
   for (const json::value& node : nodes->get_array()) {
     const json::value* const id = node.is_object() ? node.get_object().if_contains("id") : nullptr;
     if (id != nullptr && id->is_int64() &&
-        id->get_int64() % kRejoinStep == config.node % kRejoinStep) {
-      const uint32_t step = field_equals(node, "state", "removed") ? kRejoinStep : 0;
+        id->get_int64() % kRejoinNodeIdStep == config.node % kRejoinNodeIdStep) {
+      const uint32_t step = field_equals(node, "state", "removed") ? kRejoinNodeIdStep : 0;
       usable = std::max(usable, static_cast<uint32_t>(id->get_int64()) + step);
     }
   }

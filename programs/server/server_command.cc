@@ -177,8 +177,8 @@ int run(Config config, const std::vector<std::string>& warnings) {
           runtime.reload_certificates();
           return;
         }
-        runtime.stop(signal == SIGUSR1 ? NodeRuntime::PeerShutdown::kStopToo
-                                       : NodeRuntime::PeerShutdown::kGoOn);
+        runtime.stop(signal == SIGUSR1 ? NodeRuntime::PeerShutdown::kAlsoStopping
+                                       : NodeRuntime::PeerShutdown::kKeepRunning);
       });
   // The guard records which log entry was being applied, so that a crash loop can be detected.
   system::on_fatal_signal(node::CrashLoopGuard::on_fatal_signal);
@@ -219,9 +219,9 @@ std::vector<std::string> collect_warnings(const Config& config, const ConfigSour
   std::vector<std::string> warnings = config_warnings(config);
   const std::vector<std::string> variable_warnings = environment_warnings(sources.variables);
   warnings.insert(warnings.end(), variable_warnings.begin(), variable_warnings.end());
-  constexpr int64_t kDaysAhead = 30;
+  constexpr int64_t kCertExpiryWarningDays = 30;
   const Result<int64_t> days = days_left(config.tls_certificate);
-  if (config.tls() && days.ok() && *days < kDaysAhead) {
+  if (config.tls() && days.ok() && *days < kCertExpiryWarningDays) {
     warnings.push_back("the certificate " + config.tls_certificate +
                        (*days < 0 ? " has expired: other nodes and clients refuse it. Create"
                                   : " expires in " + std::to_string(*days) + " days: create") +

@@ -25,10 +25,10 @@
 namespace quorate::sim {
 namespace {
 
-constexpr Duration kHealStep = Duration::millis(100);
+constexpr Duration kHealPollInterval = Duration::millis(100);
 // How long the workloads get to finish after the cluster has healed. It is long because the queues
 // take 12 to 20 s to drain.
-constexpr Duration kLastReadsMax = Duration::seconds(60);
+constexpr Duration kWorkloadDrainTimeout = Duration::seconds(60);
 
 class Simulation {
  public:
@@ -151,7 +151,7 @@ class Simulation {
     const Instant limit = world_.now() + plan_.heal_timeout;
     std::string difference = "?";
     while (world_.now() < limit && first_failure().empty() && !difference.empty()) {
-      world_.run_until(world_.now() + kHealStep);
+      world_.run_until(world_.now() + kHealPollInterval);
       difference = safety_checker_.find_divergence();
     }
     if (!difference.empty() && first_failure().empty()) {
@@ -162,9 +162,9 @@ class Simulation {
 
   void run_final_reads() {
     register_workload_.start_final_reads();
-    const Instant limit = world_.now() + kLastReadsMax;
+    const Instant limit = world_.now() + kWorkloadDrainTimeout;
     while (world_.now() < limit && first_failure().empty() && !idle()) {
-      world_.run_until(world_.now() + kHealStep);
+      world_.run_until(world_.now() + kHealPollInterval);
     }
     for (const ActiveWorkload& active : workloads_) {
       if (!active.workload.idle() && first_failure().empty()) {
@@ -177,7 +177,7 @@ class Simulation {
     const Instant last = world_.now() + Duration::seconds(2);
     std::string difference = safety_checker_.find_divergence();
     while (world_.now() < last && first_failure().empty() && !difference.empty()) {
-      world_.run_until(world_.now() + kHealStep);
+      world_.run_until(world_.now() + kHealPollInterval);
       difference = safety_checker_.find_divergence();
     }
     if (!difference.empty() && first_failure().empty()) {

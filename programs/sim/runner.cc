@@ -23,7 +23,7 @@ using WallClock = std::chrono::steady_clock;
 
 // The maximum number of extra rounds of seeds that --gate runs for a plan whose required rare
 // events (SimulationPlan::must_reach) have not all occurred yet.
-constexpr uint64_t kMoreRounds = 4;
+constexpr uint64_t kExtraSeedRoundsMax = 4;
 
 double seconds_since(WallClock::time_point begin) {
   return std::chrono::duration<double>(WallClock::now() - begin).count();
@@ -242,7 +242,7 @@ Totals run_seeds(const std::vector<SimulationPlan>& plans, const RunnerOptions& 
     pool.begin(*chosen[next % chosen.size()], next);
   }
   pool.finish();
-  for (uint64_t round = 0; is_gate && round < kMoreRounds; ++round) {
+  for (uint64_t round = 0; is_gate && round < kExtraSeedRoundsMax; ++round) {
     for (const SimulationPlan* const plan : chosen) {
       for (uint64_t i = 0; i < plan->reach_seeds && !accumulator.unreached_counters(*plan).empty();
            ++i) {

@@ -33,11 +33,11 @@ namespace quorate::worker {
 
 // The maximum size of the input that --stdin forwards. The input is sent inside the task, together
 // with the command and its environment, and the size of a task is limited.
-inline constexpr size_t kGivenInputMax = size_t{128} * 1024;
+inline constexpr size_t kStdinBytesMax = size_t{128} * 1024;
 
-// Reads standard input until EOF. Fails if it is larger than kGivenInputMax.
+// Reads standard input until EOF. Fails if it is larger than kStdinBytesMax.
 Result<std::string> read_stdin() {
-  std::string input(kGivenInputMax + 1, '\0');
+  std::string input(kStdinBytesMax + 1, '\0');
   size_t size = 0;
   while (size < input.size()) {
     const ssize_t count = read(STDIN_FILENO, input.data() + size, input.size() - size);
@@ -86,19 +86,19 @@ using runner::TaskUpdate;
 constexpr int kTimedOut = 124;  // as in timeout(1)
 constexpr int kNotRun = 125;    // the command did not run, or its outcome is unknown
 // The cluster keeps the record of a finished command for this long.
-constexpr Duration kKeepCommand = Duration::seconds(600);
-constexpr Duration kWaitForCommand = Duration::seconds(5);
+constexpr Duration kCommandRetention = Duration::seconds(600);
+constexpr Duration kCommandPollTimeout = Duration::seconds(5);
 constexpr Duration kOutageMax = Duration::seconds(60);  // longest cluster outage that is tolerated
 // After waiting this long for a worker, the client prints what it is waiting for.
-constexpr Duration kSilence = Duration::seconds(1);
-constexpr Duration kShortPoll = Duration::millis(10);
+constexpr Duration kWaitMessageDelay = Duration::seconds(1);
+constexpr Duration kShortPollTimeout = Duration::millis(10);
 // After submitting the command, the client first waits this long for it to end, ignoring other
 // state changes. A short command then needs only one poll.
 constexpr Duration kShort = Duration::millis(30);
-// This process sends a keep-alive every kRenewCommand. If none arrives for this long, for example
-// because the process was killed, the cluster cancels the command.
-constexpr Duration kClusterAbsenceMax = Duration::seconds(300);
-constexpr Duration kRenewCommand = Duration::seconds(60);
+// This process sends a keep-alive every kCommandKeepAliveInterval. If none arrives for this long,
+// for example because the process was killed, the cluster cancels the command.
+constexpr Duration kCommandKeepAliveTimeout = Duration::seconds(300);
+constexpr Duration kCommandKeepAliveInterval = Duration::seconds(60);
 // Timeout for the request that cancels the command.
 constexpr Duration kCancelCommandTimeout = Duration::seconds(1);
 
@@ -169,7 +169,8 @@ class KeepAliveThread {
     TaskClient client(options);
     const Instant started_at = ProcessPool::now();
     while (!is_stopping_) {
-      int number = signals_.wait(kRenewCommand).value_or(system::ReceivedSignal()).number;
+      int number =
+          signals_.wait(kCommandKeepAliveInterval).value_or(system::ReceivedSignal()).number;
       if (has_broken_pipe_.exchange(false)) {
         number = SIGHUP;
       }
@@ -183,8 +184,9 @@ class KeepAliveThread {
         signal_ = number;
         cancel(options);
       } else if (run_.time_limit != Duration()) {
-        // Keep-alive: moves the deadline of the run to kClusterAbsenceMax from now.
-        (void)client.set_time_limit(run_, ProcessPool::now() - started_at + kClusterAbsenceMax)
+        // Keep-alive: moves the deadline of the run to kCommandKeepAliveTimeout from now.
+        (void)client
+            .set_time_limit(run_, ProcessPool::now() - started_at + kCommandKeepAliveTimeout)
             .ok();
       }
     }
@@ -240,11 +242,12 @@ class RemoteExecution {
       const bool is_reading = is_running && (attempt_ != latest_update_.attempt_id || can_read());
       const bool is_first = !std::exchange(has_polled_, true);
       const Duration pause =
-          is_running ? kWaitForCommand
-                     : std::min(has_explained_wait_ ? kWaitForCommand : kSilence, remaining_wait());
+          is_running ? kCommandPollTimeout
+                     : std::min(has_explained_wait_ ? kCommandPollTimeout : kWaitMessageDelay,
+                                remaining_wait());
       const Result<RunEvents> events =
           is_first ? client_.end_events(remote_.run, cursor, kShort)
-                   : client_.events(remote_.run, cursor, is_reading ? kShortPoll : pause);
+                   : client_.events(remote_.run, cursor, is_reading ? kShortPollTimeout : pause);
       if (!events.ok()) {
         const bool is_transient = info_of(events.status().code()).retry != RetrySafety::kNo;
         if (keep_alive_.signal() != 0) {
@@ -278,7 +281,7 @@ class RemoteExecution {
                 ? last->worker +
                       " started the command too late. It was cancelled, but may have partly run"
                 : "no worker became available in time; see 'quorate workers ls'");
-      } else if (ProcessPool::now() - started_at_ >= kSilence &&
+      } else if (ProcessPool::now() - started_at_ >= kWaitMessageDelay &&
                  !std::exchange(has_explained_wait_, true)) {
         explain_wait();
       }
@@ -313,7 +316,7 @@ class RemoteExecution {
     if (remote_.wait_timeout && latest_update_.attempt_id.empty()) {
       return std::max(Duration(), started_at_ + *remote_.wait_timeout - ProcessPool::now());
     }
-    return kClusterAbsenceMax;
+    return kCommandKeepAliveTimeout;
   }
 
   void explain_wait() {
@@ -337,7 +340,7 @@ class RemoteExecution {
         print_message("the worker was lost; the command runs again on " + latest_update_.worker);
       }
       attempt_ = latest_update_.attempt_id;
-      read_ = address_.empty() ? ReadStatus::kUnreachable : ReadStatus::kNotThere;
+      read_ = address_.empty() ? ReadStatus::kUnreachable : ReadStatus::kNoOutput;
     }
     if (can_read()) {
       read_ = live_.read(address_, attempt_);
@@ -396,7 +399,7 @@ class RemoteExecution {
       case runner::Outcome::kLost: return fail(report.message + where);
       default: break;
     }
-    if (report.message.starts_with(runner::kCannotRun) || report.code == 0) {
+    if (report.message.starts_with(runner::kCannotRunPrefix) || report.code == 0) {
       const bool has_failed = is_failure(report.outcome);
       if (has_failed) {
         print_message(report.message + where);
@@ -418,7 +421,7 @@ class RemoteExecution {
   TaskUpdate latest_update_;
   std::string address_;                      // address of the task's worker
   std::string attempt_;                      // the attempt whose output is being read
-  ReadStatus read_ = ReadStatus::kNotThere;  // result of the last read
+  ReadStatus read_ = ReadStatus::kNoOutput;  // result of the last read
   bool has_polled_ = false;
   bool has_explained_wait_ = false;
 };
@@ -431,8 +434,8 @@ Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
   remote.key = client::new_idempotency_key();
   remote.run.name = "exec-" + remote.key.substr(0, 16);
   remote.run.pool = arguments.value("--pool").value_or("default");
-  remote.run.retention = kKeepCommand;
-  remote.run.time_limit = kClusterAbsenceMax;
+  remote.run.retention = kCommandRetention;
+  remote.run.time_limit = kCommandKeepAliveTimeout;
   RunPayload run_payload;
   std::error_code error;
   const std::string current_dir = std::filesystem::current_path(error).string();
@@ -462,7 +465,8 @@ Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
   remote.task.slots = needs->slots;
   remote.task.labels = split_comma_list(arguments.value("--labels").value_or(""));
   if (const auto text = arguments.value("--time-limit")) {
-    const Result<Duration> limit = cli::parse_duration_flag(*text, "--time-limit", kTaskSpan);
+    const Result<Duration> limit =
+        cli::parse_duration_flag(*text, "--time-limit", kTaskDurationLimits);
     RETURN_IF_ERROR(limit);
     remote.task.time_limit = *limit;
   }

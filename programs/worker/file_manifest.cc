@@ -27,7 +27,7 @@ using client::put_bytes;
 namespace {
 
 constexpr size_t kReadBytes = 256 * 1024;
-constexpr size_t kDigestLetters = 64;
+constexpr size_t kDigestHexLength = 64;
 // The highest value of the file list's field "format" that this worker accepts; a missing field
 // means 1. A release that changes the meaning of the list must write a higher value, so that older
 // workers reject the list instead of misreading it.
@@ -42,7 +42,7 @@ bool has_dot_dot(std::string_view path) {
 }
 
 bool is_digest(std::string_view text) {
-  return text.size() == kDigestLetters && std::all_of(text.begin(), text.end(), [](char c) {
+  return text.size() == kDigestHexLength && std::all_of(text.begin(), text.end(), [](char c) {
            return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
          });
 }

@@ -62,11 +62,12 @@ Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile
   for (uint64_t offset = 0; offset < file.size && is_written;) {
     const Result<std::string> chunk =
         worker.call("read " + std::to_string(offset) + " " + file.path);
-    if (!chunk.ok() || chunk->size() <= kPieceMark.size()) {
+    if (!chunk.ok() || chunk->size() <= kDataResponsePrefix.size()) {
       break;
     }
-    const uint64_t size = std::min<uint64_t>(chunk->size() - kPieceMark.size(), file.size - offset);
-    is_written = out->write(std::string_view(*chunk).substr(kPieceMark.size(), size)).ok();
+    const uint64_t size =
+        std::min<uint64_t>(chunk->size() - kDataResponsePrefix.size(), file.size - offset);
+    is_written = out->write(std::string_view(*chunk).substr(kDataResponsePrefix.size(), size)).ok();
     offset += size;
   }
   if (!is_written || std::fflush(out->get()) != 0 ||
@@ -79,14 +80,14 @@ Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile
 
 namespace {
 
-constexpr std::string_view kContents = "contents ";
+constexpr std::string_view kContentsPrefix = "contents ";
 constexpr std::string_view kEnded = "ended ";
 // At the end of a run, the client asks each worker to end its pytest sessions, with this socket
 // timeout. It is short so that a dead worker is detected quickly. Tearing down fixtures can take
-// much longer, so the client waits up to kWaitsForSessions timeouts for the response.
-constexpr Duration kForSessions = Duration::seconds(5);
-constexpr int kWaitsForSessions = 8;
-constexpr Duration kForFiles = Duration::seconds(30);
+// much longer, so the client waits up to kEndSessionsWaitsMax timeouts for the response.
+constexpr Duration kEndSessionsTimeout = Duration::seconds(5);
+constexpr int kEndSessionsWaitsMax = 8;
+constexpr Duration kArtifactFetchTimeout = Duration::seconds(30);
 constexpr size_t kMessageBytes = 4 * 1024 * 1024;
 constexpr int kTriesMax = 20;
 constexpr Duration kSenderPause = Duration::millis(300);
@@ -128,7 +129,8 @@ PytestSessionResults FileSender::end_sessions() {
   // sessions in parallel.
   std::vector<PskStream> workers;
   for (const std::string& address : addresses) {
-    Result<PskStream> worker = PskStream::connect(address, run_, key_, kForSessions, &canceller_);
+    Result<PskStream> worker =
+        PskStream::connect(address, run_, key_, kEndSessionsTimeout, &canceller_);
     if (worker.ok() && worker->send("end")) {
       workers.push_back(std::move(*worker));
     }
@@ -136,7 +138,7 @@ PytestSessionResults FileSender::end_sessions() {
   PytestSessionResults session_results;
   for (const PskStream& worker : workers) {
     Result<std::string> response = worker.receive();
-    for (int waits = 1; response.status().code() == Code::kTimeout && waits < kWaitsForSessions;
+    for (int waits = 1; response.status().code() == Code::kTimeout && waits < kEndSessionsWaitsMax;
          ++waits) {
       response = worker.receive();
     }
@@ -161,7 +163,8 @@ void FileSender::collect(ArtifactCollector& collector) {
   const std::string run = run_;
   for (const std::string& address : addresses) {
     lock.unlock();
-    const Result<PskStream> worker = PskStream::connect(address, run, key_, kForFiles, &canceller_);
+    const Result<PskStream> worker =
+        PskStream::connect(address, run, key_, kArtifactFetchTimeout, &canceller_);
     const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
     lock.lock();
     if (!status.ok()) {
@@ -256,7 +259,7 @@ Status FileSender::send(const std::string& address, const std::string& run) {
 
 Status FileSender::send_contents(const PskStream& worker, const Files& files,
                                  std::set<std::string> missing) {
-  std::string message(kContents);
+  std::string message(kContentsPrefix);
   for (const ManifestFile& file : (*files)->files) {
     if (missing.erase(file.digest) == 0) {
       continue;
@@ -273,12 +276,12 @@ Status FileSender::send_contents(const PskStream& worker, const Files& files,
       append_chunk({file.digest, offset, {bytes.data(), static_cast<size_t>(count)}}, message);
       offset += static_cast<uint64_t>(std::max<ssize_t>(count, 1));
       if (message.size() >= kMessageBytes) {
-        const Result<std::string> response = worker.call(std::exchange(message, kContents));
+        const Result<std::string> response = worker.call(std::exchange(message, kContentsPrefix));
         RETURN_IF_ERROR(response);
       }
     }
   }
-  if (message.size() > kContents.size()) {
+  if (message.size() > kContentsPrefix.size()) {
     return worker.call(message).status();
   }
   return Status::success();

@@ -104,7 +104,7 @@ class RunProgressPoller {
 
 // The cluster cancels a test run if its client has not extended the run's deadline for this long.
 // That cleans up after a client that was killed.
-inline constexpr Duration kAbsenceMax = Duration::seconds(600);
+inline constexpr Duration kRunKeepAliveTimeout = Duration::seconds(600);
 
 using runner::ProcessPool;
 using runner::TaskUpdate;
@@ -113,18 +113,18 @@ namespace {
 
 constexpr Duration kWait = Duration::seconds(10);
 constexpr auto kWorkerPollInterval = std::chrono::seconds(1);
-constexpr Duration kRenewal = Duration::seconds(60);
-constexpr Duration kForText = Duration::seconds(5);
+constexpr Duration kRunRenewInterval = Duration::seconds(60);
+constexpr Duration kTextFetchTimeout = Duration::seconds(5);
 
 // Fetches the text `name` directly from the worker at `address`. Workers keep texts that exceed the
 // cluster's size limits, such as long result lists. Returns "" if the fetch fails.
 std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
                        std::string_view name) {
-  const Result<PskStream> worker = PskStream::connect(address, run, key, kForText);
+  const Result<PskStream> worker = PskStream::connect(address, run, key, kTextFetchTimeout);
   const Result<std::string> response_text = worker.ok() ? worker->call("text " + std::string(name))
                                                         : Result<std::string>(worker.status());
-  if (response_text.ok() && response_text->starts_with(kPieceMark)) {
-    return response_text->substr(kPieceMark.size());
+  if (response_text.ok() && response_text->starts_with(kDataResponsePrefix)) {
+    return response_text->substr(kDataResponsePrefix.size());
   }
   return "";
 }
@@ -266,7 +266,7 @@ void RunProgressPoller::poll_workers(TaskClient& client) {
       std::string output;
       if (worker != workers->end()) {
         output =
-            fetch_text(worker->address, std::to_string(run->number.value()), key_, kDefectText);
+            fetch_text(worker->address, std::to_string(run->number.value()), key_, kDefectTextName);
       }
       for (const std::string& each : runner::split_lines(output)) {
         text += "    " + runner::strip_control_codes(each) + "\n";
@@ -294,9 +294,9 @@ void RunProgressPoller::worker_poll_loop() {
     poll_workers(client);
     const Instant now = ProcessPool::now();
     // The cluster cancels the run at its deadline, in case this client was killed. Move that
-    // deadline to kAbsenceMax from now.
-    if (now - renewed_at > kRenewal &&
-        client.set_time_limit(run_, now - started_at + kAbsenceMax).ok()) {
+    // deadline to kRunKeepAliveTimeout from now.
+    if (now - renewed_at > kRunRenewInterval &&
+        client.set_time_limit(run_, now - started_at + kRunKeepAliveTimeout).ok()) {
       renewed_at = now;
     }
     lock.lock();
@@ -315,23 +315,23 @@ constexpr size_t kBytesPerCall = 4 * 1024 * 1024;
 constexpr Duration kKeep = Duration::seconds(24 * 3'600);
 // The minimum timeout for calls to the cluster. It is long enough to outlast a leader election.
 constexpr Duration kClusterTimeout = Duration::seconds(60);
-constexpr Duration kWarnAfter = Duration::seconds(1);
+constexpr Duration kRetryWarningDelay = Duration::seconds(1);
 // Time to wait for the results of cancelled tests.
-constexpr Duration kForCancel = Duration::seconds(5);
+constexpr Duration kCancelResultTimeout = Duration::seconds(5);
 // Timeout for the request that cancels the run.
 constexpr Duration kCancelTimeout = Duration::seconds(1);
 // Tests that pytest collects within this interval are submitted as one batch.
-constexpr Duration kGather = Duration::millis(50);
+constexpr Duration kSubmitBatchInterval = Duration::millis(50);
 
 client::Options with_fleet_timeouts(client::Options options) {
   options.timeout = std::max(options.timeout, kClusterTimeout);
   return options;
 }
 
-// Prints one warning if a call has been retrying for longer than kWarnAfter.
+// Prints one warning if a call has been retrying for longer than kRetryWarningDelay.
 client::Options with_retry_warning(client::Options options) {
   options.on_retry = [has_warned = false](const Status& last, Duration since) mutable {
-    if (since > kWarnAfter && !std::exchange(has_warned, true)) {
+    if (since > kRetryWarningDelay && !std::exchange(has_warned, true)) {
       std::cerr << "quorate: waiting for up to " << kClusterTimeout.millis() / 1'000
                 << " s for the cluster: " << last.message() << "\n";
     }
@@ -427,7 +427,7 @@ class FleetDriver {
     run_.run_payload = to_json(run_payload);
     run_.retries = options_.test.retries;
     run_.failures_max = options_.test.failures_max;
-    run_.time_limit = kAbsenceMax;
+    run_.time_limit = kRunKeepAliveTimeout;
     run_.retention = kKeep;
     poller_ = std::make_unique<RunProgressPoller>(client_options_, run_, key_, wake_fd_.get(),
                                                   file_sender_);
@@ -445,7 +445,7 @@ class FleetDriver {
     // If pytest's root directory (rootdir) contains the project root, send that larger tree.
     const std::string& root = controller_ ? controller_->root() : options_.pytest_root;
     const bool root_is_ancestor = !root.empty() && project.root.starts_with(root + "/");
-    ProjectParts parts;
+    ProjectListOptions parts;
     parts.build_tree = build_tree_of(test);
     parts.required_files = std::move(extra_paths);
     parts.root = root_is_ancestor ? root : project.root;
@@ -609,7 +609,7 @@ class FleetDriver {
     for (auto& [name, report] : lister_->drain_results()) {
       tracker_.add_result(name, std::move(report));
     }
-    if (lister_->is_finished() || now - submitted_at_ > kGather) {
+    if (lister_->is_finished() || now - submitted_at_ > kSubmitBatchInterval) {
       submitted_at_ = now;
       has_submitted_all_ = lister_->is_finished();
       submit(lister_->drain_tasks());
@@ -654,8 +654,8 @@ class FleetDriver {
   }
 
   void step() {
-    const Instant next =
-        lister_ && !has_submitted_all_ ? ProcessPool::now() + kGather : display_.next();
+    const Instant next = lister_ && !has_submitted_all_ ? ProcessPool::now() + kSubmitBatchInterval
+                                                        : display_.next();
     pool_.run_once(std::min({next, display_.next(), deadline_, give_up_at_}));
     const Instant now = ProcessPool::now();
     submit_collected(now);
@@ -718,8 +718,8 @@ class FleetDriver {
     exit_ = exit_code;
     const bool is_cancelled = run_may_exist_ && cancel_in_cluster(reason);
     // Do not wait for results if the cluster is unreachable or has not accepted any task.
-    give_up_at_ =
-        ProcessPool::now() + (is_cancelled && next_position_ > 1 ? kForCancel : Duration());
+    give_up_at_ = ProcessPool::now() +
+                  (is_cancelled && next_position_ > 1 ? kCancelResultTimeout : Duration());
   }
 
   bool cancel_in_cluster(const std::string& reason) {
@@ -728,7 +728,7 @@ class FleetDriver {
     const Status status = TaskClient(options, system::StopSignal::is_pending).cancel(run_, reason);
     if (!status.ok() && status.code() != Code::kNotFound && !system::StopSignal::is_pending()) {
       display_.print("The cluster does not respond. It will cancel the run itself within " +
-                     std::to_string(kAbsenceMax.millis() / 60'000) + " minutes.\n");
+                     std::to_string(kRunKeepAliveTimeout.millis() / 60'000) + " minutes.\n");
     }
     return status.ok();
   }
@@ -747,13 +747,13 @@ class FleetDriver {
   }
 
   void fail_lister(const ProcessEvent& event) {
-    constexpr int kWrongUsage = 4;
+    constexpr int kPytestUsageExitCode = 4;
     if (!runner::find_single_process_fallback(options_.folder)) {
       display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
                      describe(event.process_exit) + " while it collected the tests\n");
     }
-    exit_ = event.process_exit.exit_code == kWrongUsage ? TestExitCode::kUsage
-                                                        : TestExitCode::kInfrastructure;
+    exit_ = event.process_exit.exit_code == kPytestUsageExitCode ? TestExitCode::kUsage
+                                                                 : TestExitCode::kInfrastructure;
     if (next_position_ > 1) {
       (void)cancel_in_cluster("the tests could not be listed");
     }
@@ -822,12 +822,13 @@ class FleetDriver {
   void end_lister() {
     pool_.quit_pytest();
     const bool is_finished = exit_ == TestExitCode::kPassed;
-    for (const Instant until = ProcessPool::now() + (is_finished ? kForCancel : Duration());
+    for (const Instant until =
+             ProcessPool::now() + (is_finished ? kCancelResultTimeout : Duration());
          !pool_.is_idle();) {
       if (ProcessPool::now() >= until) {
         pool_.signal(SIGKILL);
       }
-      pool_.run_once(ProcessPool::now() + kGather);
+      pool_.run_once(ProcessPool::now() + kSubmitBatchInterval);
     }
   }
 

@@ -189,7 +189,7 @@ constexpr int kContentMode = 0600;
 constexpr size_t kReadPieceBytes = 1024 * 1024;
 // verified_ remembers which cached files have been checked against their digests. At this size the
 // set is cleared, so the files are checked again on their next use.
-constexpr size_t kVerifiedMax = 100'000;
+constexpr size_t kVerifiedFilesMax = 100'000;
 
 // Returns false and sets errno if the bytes were not written.
 bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) {
@@ -298,7 +298,7 @@ bool UploadedInputs::has_contents(const std::string& digest) {
   if (digest_of_file(path_of(digest)) != digest) {
     return false;
   }
-  if (verified_.size() >= kVerifiedMax) {
+  if (verified_.size() >= kVerifiedFilesMax) {
     verified_.clear();
   }
   verified_.insert(digest);

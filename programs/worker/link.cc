@@ -24,16 +24,16 @@ namespace {
 
 // The journal is a file of started tasks and their results, which survives a crash of the worker.
 // At this size, it is rewritten with only the attempts that the cluster has not acknowledged.
-constexpr uint64_t kSizeMax = 4 * 1024 * 1024;
+constexpr uint64_t kJournalBytesMax = 4 * 1024 * 1024;
 constexpr int kJournalMode = 0600;
 constexpr uint32_t kJournalFormat = 1;
-constexpr std::string_view kFormatWord = "format ";
-constexpr std::string_view kBegan = "began ";
+constexpr std::string_view kFormatPrefix = "format ";
+constexpr std::string_view kBeganPrefix = "began ";
 constexpr std::string_view kResult = "result ";
 constexpr std::string_view kDone = "done ";
 
 std::string journal_header() {
-  return std::string(kFormatWord) + std::to_string(kJournalFormat) + "\n";
+  return std::string(kFormatPrefix) + std::to_string(kJournalFormat) + "\n";
 }
 
 Result<TaskResult> parse_result(const std::string& text) {
@@ -51,7 +51,7 @@ Result<AttemptJournal> AttemptJournal::open(const std::string& path) {
   std::ifstream file(path, std::ios::binary);
   const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
   std::string_view rest = text;
-  if (rest.starts_with(kFormatWord) && !rest.starts_with(journal_header())) {
+  if (rest.starts_with(kFormatPrefix) && !rest.starts_with(journal_header())) {
     return Status(Code::kPreconditionFailed,
                   path + " was written by a later release: upgrade Quorate, or remove the file");
   }
@@ -65,8 +65,8 @@ Result<AttemptJournal> AttemptJournal::open(const std::string& path) {
 }
 
 void AttemptJournal::replay_line(std::string_view line) {
-  if (line.starts_with(kBegan)) {
-    unacknowledged_.emplace(line.substr(kBegan.size()), "");
+  if (line.starts_with(kBeganPrefix)) {
+    unacknowledged_.emplace(line.substr(kBeganPrefix.size()), "");
   } else if (line.starts_with(kDone)) {
     unacknowledged_.erase(std::string(line.substr(kDone.size())));
   } else if (line.starts_with(kResult)) {
@@ -97,7 +97,7 @@ void AttemptJournal::begin(const std::vector<std::string>& attempts) {
   std::string lines;
   for (const std::string& attempt : attempts) {
     unacknowledged_.emplace(attempt, "");
-    lines.append(kBegan).append(attempt).append("\n");
+    lines.append(kBeganPrefix).append(attempt).append("\n");
   }
   append(lines);
 }
@@ -119,8 +119,9 @@ void AttemptJournal::finish(const std::vector<std::string>& attempts) {
     lines.append(kDone).append(attempt).append("\n");
   }
   append(lines);
-  if (size_ > kSizeMax) {
-    // If compaction fails (disk full), keep appending and try again after another kSizeMax bytes.
+  if (size_ > kJournalBytesMax) {
+    // If compaction fails (disk full), keep appending and try again after another kJournalBytesMax
+    // bytes.
     if (!rewrite().ok()) {
       size_ = 0;
     }
@@ -138,7 +139,8 @@ void AttemptJournal::append(const std::string& lines) {
 Status AttemptJournal::rewrite() {
   std::string lines = journal_header();
   for (const auto& [attempt, text] : unacknowledged_) {
-    lines.append(text.empty() ? kBegan : kResult).append(text.empty() ? attempt : text) += '\n';
+    lines.append(text.empty() ? kBeganPrefix : kResult).append(text.empty() ? attempt : text) +=
+        '\n';
   }
   Result<system::AtomicFileWriter> writer =
       system::AtomicFileWriter::open(path_, {.mode = kJournalMode});
@@ -156,16 +158,16 @@ Status AttemptJournal::rewrite() {
 
 namespace {
 
-constexpr Duration kTakeWait = Duration::seconds(20);
+constexpr Duration kLeasePollTimeout = Duration::seconds(20);
 // The heartbeat interval while tasks run. Cancellations arrive in heartbeat responses, so this
 // bounds their delay.
 constexpr Duration kBusyHeartbeatInterval = Duration::millis(500);
 constexpr int kHeartbeatsPerLease = 3;
 constexpr Duration kPause = Duration::millis(200);  // after a call that failed
-constexpr size_t kReportMax = 1'000;
+constexpr size_t kResultsPerReportMax = 1'000;
 constexpr size_t kReportBytesMax = 4 * 1024 * 1024;
-constexpr int kReplacedMax = 3;
-constexpr Duration kReplacedTogether = Duration::seconds(30);
+constexpr int kReplacementsMax = 3;
+constexpr Duration kReplacementWindow = Duration::seconds(30);
 
 std::chrono::nanoseconds to_chrono(Duration duration) {
   return std::chrono::nanoseconds(duration.nanos());
@@ -336,16 +338,16 @@ Status ClusterLink::register_again(TaskClient& client, uint64_t rejected_instanc
 // It is called when the cluster reports that our lease is lost. If a heartbeat succeeded recently,
 // the lease cannot have expired, so another registration must have replaced ours. One such
 // registration may come from an earlier process of this worker, so we give up only after
-// kReplacedMax of them in quick succession.
+// kReplacementsMax of them in quick succession.
 bool ClusterLink::record_replacement() {
   const std::lock_guard lock(mutex_);
   const Instant now = runner::ProcessPool::now();
   if (now - last_heartbeat_at_ > offer_.lease / 2) {
     return false;
   }
-  replacement_count_ = now - replaced_at_ > kReplacedTogether ? 1 : replacement_count_ + 1;
+  replacement_count_ = now - replaced_at_ > kReplacementWindow ? 1 : replacement_count_ + 1;
   replaced_at_ = now;
-  if (replacement_count_ < kReplacedMax) {
+  if (replacement_count_ < kReplacementsMax) {
     return false;
   }
   failure_ =
@@ -403,7 +405,7 @@ void ClusterLink::lease_loop() {
       instance = instance_;
     }
     Result<LeasedTasks> leased =
-        last ? client.fetch_assigned(offer_, instance, *last, kTakeWait)
+        last ? client.fetch_assigned(offer_, instance, *last, kLeasePollTimeout)
              : client.lease_tasks(offer_, instance, ++number, held_attempts(),
                                   TaskClient::LeaseMode::kAll);
     if (!leased.ok()) {
@@ -539,7 +541,7 @@ void ClusterLink::report_loop() {
     }
     std::vector<TaskResult> batch;
     size_t bytes = 0;
-    while (!results_.empty() && batch.size() < kReportMax && bytes < kReportBytesMax) {
+    while (!results_.empty() && batch.size() < kResultsPerReportMax && bytes < kReportBytesMax) {
       bytes += results_.front().output.size() + results_.front().message.size();
       batch.push_back(std::move(results_.front()));
       results_.pop_front();

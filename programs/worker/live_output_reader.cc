@@ -10,9 +10,9 @@ namespace quorate::worker {
 namespace {
 
 constexpr size_t kHeadBytes = 5;
-constexpr Duration kOutputSilenceMax = Duration::seconds(3);
-constexpr std::string_view kCutBegin = "\n[... ";
-constexpr std::string_view kCutEnd = " bytes left out ...]\n";
+constexpr Duration kOutputIdleTimeout = Duration::seconds(3);
+constexpr std::string_view kTruncationPrefix = "\n[... ";
+constexpr std::string_view kTruncationSuffix = " bytes left out ...]\n";
 
 // Finds the marker "[... N bytes left out ...]" that replaces the middle of a long output. The task
 // may have printed similar lines itself. For the real marker, N plus the size of the text around
@@ -20,14 +20,14 @@ constexpr std::string_view kCutEnd = " bytes left out ...]\n";
 // marker passes this check, and the first marker is returned.
 std::string_view find_truncation_marker(std::string_view stored_output, uint64_t size) {
   std::string_view first;
-  for (size_t at = stored_output.find(kCutBegin); at < stored_output.size();
-       at = stored_output.find(kCutBegin, at + 1)) {
-    const size_t number = at + kCutBegin.size();
-    const size_t end = stored_output.find(kCutEnd, number);
+  for (size_t at = stored_output.find(kTruncationPrefix); at < stored_output.size();
+       at = stored_output.find(kTruncationPrefix, at + 1)) {
+    const size_t number = at + kTruncationPrefix.size();
+    const size_t end = stored_output.find(kTruncationSuffix, number);
     uint64_t missing = 0;
     if (end < stored_output.size() &&
         parse_whole_number(stored_output.substr(number, end - number), missing)) {
-      const std::string_view line = stored_output.substr(at, end + kCutEnd.size() - at);
+      const std::string_view line = stored_output.substr(at, end + kTruncationSuffix.size() - at);
       if (stored_output.size() - line.size() + missing == size) {
         return line;
       }
@@ -57,7 +57,9 @@ RemainingOutput remaining_output(std::string_view stored_output, uint64_t size, 
   from = std::max<uint64_t>(from, head.size());
   if (from < tail_begin) {
     rest.missing_bytes = tail_begin - from;
-    rest.text.append(kCutBegin).append(std::to_string(rest.missing_bytes)).append(kCutEnd);
+    rest.text.append(kTruncationPrefix)
+        .append(std::to_string(rest.missing_bytes))
+        .append(kTruncationSuffix);
   } else {
     tail.remove_prefix(std::min<uint64_t>(from - tail_begin, tail.size()));
   }
@@ -97,12 +99,12 @@ LiveOutputReader::ReadStatus LiveOutputReader::read(const std::string& address,
     demuxer_ = {};
   }
   const Result<PskStream> worker =
-      PskStream::connect(address, run_number_of(attempt), key_, kOutputSilenceMax);
+      PskStream::connect(address, run_number_of(attempt), key_, kOutputIdleTimeout);
   // kNotFound means that the worker is up but does not know the run's key. It forgets the key when
   // it removes the run's output.
   if (!worker.ok()) {
     if (worker.status().code() == Code::kNotFound) {
-      return ReadStatus::kNotThere;
+      return ReadStatus::kNoOutput;
     }
     return ReadStatus::kUnreachable;
   }
@@ -114,7 +116,7 @@ LiveOutputReader::ReadStatus LiveOutputReader::read(const std::string& address,
     if (!response.ok()) {
       return ReadStatus::kSilent;
     }
-    return ReadStatus::kNotThere;
+    return ReadStatus::kNoOutput;
   }
   while (true) {
     const Result<std::string> chunk = worker->receive();

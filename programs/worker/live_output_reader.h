@@ -43,7 +43,7 @@ class LiveOutputReader {
   enum class ReadStatus : uint8_t {
     kWhole,        // the task has ended, and all of its output was read
     kSilent,       // timed out; the caller should check whether the task still runs
-    kNotThere,     // the task has not written anything yet, or its output was removed
+    kNoOutput,     // the task has not written anything yet, or its output was removed
     kUnreachable,  // the worker does not respond
   };
   // Continues reading where the last call for the same attempt stopped.

@@ -169,13 +169,13 @@ std::string PytestSessions::end(const std::string& run) {
 namespace {
 
 constexpr int kReadersMax = 64;
-constexpr size_t kStrangersMax = 64;
+constexpr size_t kUnauthenticatedClientsMax = 64;
 constexpr timeval kSocketTimeout = {10, 0};  // for clients that neither send nor receive
 constexpr int kPollTimeoutMillis = 200;
-constexpr Duration kForRest = Duration::seconds(30);
+constexpr Duration kConnectionDrainTimeout = Duration::seconds(30);
 constexpr std::string_view kOutput = "output ";
 constexpr std::string_view kList = "list ";
-constexpr std::string_view kMade = "made ";
+constexpr std::string_view kArtifactsRequest = "made ";
 constexpr std::string_view kRead = "read ";
 constexpr std::string_view kText = "text ";
 constexpr std::string_view kContentsRequest = "contents ";
@@ -273,7 +273,7 @@ OutputServer::OutputServer(system::Descriptor listener, std::string address, Out
 OutputServer::~OutputServer() {
   is_stopping_ = true;
   thread_.join();
-  const Instant until = runner::ProcessPool::now() + kForRest;
+  const Instant until = runner::ProcessPool::now() + kConnectionDrainTimeout;
   // The connection threads are detached and use this object, so wait for all of them.
   while (threads_ > 0) {
     is_aborting_ = runner::ProcessPool::now() >= until;
@@ -305,7 +305,7 @@ void OutputServer::accept_loop() {
 // its connection becomes the oldest.
 uint64_t OutputServer::add_unauthenticated(int socket) {
   const std::lock_guard lock(mutex_);
-  if (unauthenticated_.size() >= kStrangersMax) {
+  if (unauthenticated_.size() >= kUnauthenticatedClientsMax) {
     (void)shutdown(unauthenticated_.begin()->second.get(), SHUT_RDWR);
     unauthenticated_.erase(unauthenticated_.begin());
   }
@@ -379,8 +379,9 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
     RETURN_IF_ERROR(inputs_.accept_contents(run, request.substr(kContentsRequest.size())));
     return std::string("ok");
   }
-  if (request.starts_with(kMade) && request.size() > kMade.size()) {
-    const std::vector<std::string> lines = runner::split_lines(request.substr(kMade.size()));
+  if (request.starts_with(kArtifactsRequest) && request.size() > kArtifactsRequest.size()) {
+    const std::vector<std::string> lines =
+        runner::split_lines(request.substr(kArtifactsRequest.size()));
     const Result<FileManifest> artifacts =
         inputs_.find_artifacts(run, lines.front(), {lines.begin() + 1, lines.end()});
     RETURN_IF_ERROR(artifacts);
@@ -390,11 +391,11 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   if (uint64_t offset = 0;
       request.starts_with(kRead) && path != std::string_view::npos &&
       parse_whole_number(request.substr(kRead.size(), path - kRead.size()), offset)) {
-    return std::string(kPieceMark) +
+    return std::string(kDataResponsePrefix) +
            inputs_.read(run, std::string(request.substr(path + 1)), offset);
   }
   if (request.starts_with(kText)) {
-    return std::string(kPieceMark) +
+    return std::string(kDataResponsePrefix) +
            sessions_.extract_text(run, std::string(request.substr(kText.size())));
   }
   if (request == "end") {

@@ -18,12 +18,13 @@ namespace fs = std::filesystem;
 
 constexpr size_t kPieceBytes = 256 * 1024;
 constexpr auto kWaitMax = std::chrono::milliseconds(200);
-// The output of one job may use at most 1/kShare of the disk space set with --keep-output.
-constexpr uint64_t kShare = 4;
+// The output of one job may use at most 1/kJobQuotaDivisor of the disk space set with
+// --keep-output.
+constexpr uint64_t kJobQuotaDivisor = 4;
 // The worker looks for old files to evict each time it has written 1/kScansPerCapacity of the size
 // set with --keep-output.
 constexpr uint64_t kScansPerCapacity = 16;
-constexpr int kOnlyForOwner = 0600;
+constexpr int kOwnerOnlyFileMode = 0600;
 
 }  // namespace
 
@@ -60,13 +61,14 @@ void OutputStore::write(const std::string& batch, runner::StdStreamKind stream,
   }
   OpenOutput& output = found->second;
   output.written += bytes.size();
-  output.is_truncated = output.is_truncated || output.size + bytes.size() > bytes_max_ / kShare;
+  output.is_truncated =
+      output.is_truncated || output.size + bytes.size() > bytes_max_ / kJobQuotaDivisor;
   if (output.is_truncated) {
     return;
   }
   if (!output.file.is_open()) {  // created lazily: most tests write nothing
     output.file = system::Descriptor(
-        ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOnlyForOwner));
+        ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOwnerOnlyFileMode));
   }
   std::string chunk;
   if (output.has_frames) {

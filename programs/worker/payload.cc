@@ -539,16 +539,17 @@ namespace {
 
 // Environment variables that are specific to the client's machine and are not forwarded to workers.
 // A name that ends with an underscore matches all variables with that prefix.
-constexpr std::string_view kOfThisMachine[] = {
+constexpr std::string_view kMachineSpecificVariables[] = {
     "DISPLAY",        "HOSTNAME", "TMPDIR",        "SHLVL",    "_",        "TERM",
     "LINES",          "COLUMNS",  "INVOCATION_ID", "SSH_",     "DBUS_",    "XDG_RUNTIME_DIR",
     "XDG_SESSION_ID", "WAYLAND_", "SYSTEMD_",      "JOURNAL_", "QUORATE_", "MAKEFLAGS"};
 
 bool is_machine_specific(std::string_view name) {
-  return std::any_of(
-      std::begin(kOfThisMachine), std::end(kOfThisMachine), [name](std::string_view each) {
-        return each == name || (each.size() > 1 && each.ends_with('_') && name.starts_with(each));
-      });
+  return std::any_of(std::begin(kMachineSpecificVariables), std::end(kMachineSpecificVariables),
+                     [name](std::string_view each) {
+                       return each == name ||
+                              (each.size() > 1 && each.ends_with('_') && name.starts_with(each));
+                     });
 }
 
 bool is_in_name_list(std::string_view name, std::string_view names) {
@@ -578,10 +579,10 @@ using runner::number_of;
 namespace {
 
 // This line is prepended to an encoded list of test results that had to be shortened.
-constexpr std::string_view kPartial = "partial\n";
+constexpr std::string_view kPartialResultsPrefix = "partial\n";
 constexpr size_t kShortTextBytes = 500;
 // If the results are too large, only this many failed tests keep their message and output.
-constexpr size_t kExplainedMax = 20;
+constexpr size_t kFailuresWithOutputMax = 20;
 
 json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {
   const runner::AttemptReport& report = attempt.report;
@@ -642,7 +643,7 @@ bool is_failed_or_unfinished(const runner::TestResultRecord& record) {
 void drop_long_texts(std::vector<runner::TestResultRecord>& records) {
   size_t failures = 0;
   for (runner::TestResultRecord& record : records) {
-    if (is_failed_or_unfinished(record) && ++failures <= kExplainedMax) {
+    if (is_failed_or_unfinished(record) && ++failures <= kFailuresWithOutputMax) {
       continue;
     }
     for (runner::Attempt& attempt : record.attempts) {
@@ -679,23 +680,26 @@ std::string pack_records(std::vector<runner::TestResultRecord> records, std::str
     *full_records = std::move(lines);
   }
   for (size_t max = kPackedBytesMax / 8; !packed && max >= kShortTextBytes; max /= 4) {
-    packed = pack_untruncated(std::string(kPartial) + to_json_lines(records, max));
+    packed = pack_untruncated(std::string(kPartialResultsPrefix) + to_json_lines(records, max));
   }
   drop_long_texts(records);
   if (!packed) {
-    packed = pack_untruncated(std::string(kPartial) + to_json_lines(records, kShortTextBytes));
+    packed = pack_untruncated(std::string(kPartialResultsPrefix) +
+                              to_json_lines(records, kShortTextBytes));
   }
   std::stable_partition(records.begin(), records.end(), is_failed_or_unfinished);
   const std::span<const runner::TestResultRecord> all = records;
   for (size_t count = all.size() * 3 / 4; !packed; count = count * 3 / 4) {
     packed = pack_untruncated(
-        std::string(kPartial) + to_json_lines(all.first(count), kShortTextBytes) +
+        std::string(kPartialResultsPrefix) + to_json_lines(all.first(count), kShortTextBytes) +
         to_json_lines(std::vector{summary_of(all.subspan(count))}, kShortTextBytes));
   }
   return *packed;
 }
 
-bool is_partial(std::string_view packed) { return unpack(packed).starts_with(kPartial); }
+bool is_partial(std::string_view packed) {
+  return unpack(packed).starts_with(kPartialResultsPrefix);
+}
 
 std::vector<runner::TestResultRecord> unpack_records(std::string_view packed) {
   const std::string lines = unpack(packed);

@@ -106,13 +106,14 @@ bool is_tool_generated(const fs::directory_entry& entry) {
   constexpr std::string_view kNames[] = {
       ".DS_Store", ".coverage", ".git",    ".gradle",     ".hypothesis", ".idea",       ".nox",
       ".tox",      ".venv",     ".vscode", "__pycache__", "htmlcov",     "node_modules"};
-  constexpr std::string_view kSigns[] = {"CACHEDIR.TAG", "conda-meta", "lcov.info", "pyvenv.cfg"};
+  constexpr std::string_view kMarkerFileNames[] = {"CACHEDIR.TAG", "conda-meta", "lcov.info",
+                                                   "pyvenv.cfg"};
   const std::string name = entry.path().filename().string();
   std::error_code ignored_error;
   return std::ranges::count(kNames, name) > 0 || name.starts_with(kMarker) ||
          name.starts_with(".coverage.") || name.ends_with(".swp") || name.ends_with("~") ||
          (entry.is_directory(ignored_error) &&
-          std::ranges::any_of(kSigns, [&](std::string_view marker) {
+          std::ranges::any_of(kMarkerFileNames, [&](std::string_view marker) {
             return fs::exists(entry.path() / marker, ignored_error);
           }));
 }
@@ -126,7 +127,7 @@ bool matches_any_glob(const std::vector<std::string>& globs, const std::string& 
 
 // Returns the files that tests could read on this machine, including those that git ignores.
 Result<std::vector<std::string>> list_local_files(const fs::path& root_dir,
-                                                  const ProjectParts& parts) {
+                                                  const ProjectListOptions& parts) {
   std::vector<std::string> files;
   // Avoid recursive_directory_iterator, which stops if another program removes a directory.
   for (std::vector<fs::path> folders = {root_dir}; !folders.empty();) {
@@ -185,7 +186,7 @@ Status undecided_files_error(const std::vector<std::string>& files) {
 // and outputs of the setup command are skipped. Any other file causes an error that asks the user
 // to decide.
 Status add_ignored_files(const std::vector<std::string>& files, const std::string& root_dir,
-                         const ProjectParts& parts, std::set<std::string>& paths) {
+                         const ProjectListOptions& parts, std::set<std::string>& paths) {
   const IgnoredFilePolicy& ignored = parts.ignored;
   std::vector<std::string> undecided;
   for (const std::string& file : files) {
@@ -215,7 +216,7 @@ Status add_ignored_files(const std::vector<std::string>& files, const std::strin
   return undecided_files_error(undecided);
 }
 
-Status add_test_files(const fs::path& root_dir, const ProjectParts& parts,
+Status add_test_files(const fs::path& root_dir, const ProjectListOptions& parts,
                       std::set<std::string>& paths) {
   std::error_code error;
   for (const std::string& file : parts.test_files) {
@@ -232,7 +233,7 @@ Status add_test_files(const fs::path& root_dir, const ProjectParts& parts,
 // broken there, and any tests behind it would be skipped silently. Links to installed packages,
 // programs and build outputs are allowed.
 Status check_links(const std::set<std::string>& paths, const std::string& root_dir,
-                   const ProjectParts& parts) {
+                   const ProjectListOptions& parts) {
   for (const std::string& path : paths) {
     std::error_code error;
     if (!fs::is_symlink(path, error) ||
@@ -294,7 +295,7 @@ ManifestFile make_manifest_file(const std::string& path) {
   return file;
 }
 
-Result<FileManifest> list_project(const ProjectParts& parts) {
+Result<FileManifest> list_project(const ProjectListOptions& parts) {
   const std::string& root = parts.root;
   std::error_code error;
   const fs::path current_dir = fs::current_path(error);
@@ -360,7 +361,7 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr std::string_view kProjectFile = "quorate-test.json";
-constexpr std::string_view kProjectLists[] = {"test", "lock", "keep", "send", "omit"};
+constexpr std::string_view kListSettingNames[] = {"test", "lock", "keep", "send", "omit"};
 
 // A known package manager: its lock file, its install command and the directory that it creates.
 struct PackageManagerSpec {
@@ -374,16 +375,17 @@ constexpr PackageManagerSpec kInstallers[] = {
     {"pytest", "uv.lock", "pyproject.toml", "uv sync --frozen", ".venv"},
     {"jest vitest", "package-lock.json", "package.json", "npm ci", "node_modules"}};
 
-constexpr std::pair<const char*, const char*> kSigns[] = {{"go.mod", "go"},
-                                                          {"Cargo.toml", "cargo"},
-                                                          {"CMakeLists.txt", "ctest"},
-                                                          {"CTestTestfile.cmake", "ctest"},
-                                                          {"pytest.ini", "pytest"},
-                                                          {"pyproject.toml", "pytest"},
-                                                          {"setup.py", "pytest"},
-                                                          {"setup.cfg", "pytest"},
-                                                          {"tox.ini", "pytest"},
-                                                          {"conftest.py", "pytest"}};
+constexpr std::pair<const char*, const char*> kMarkerFileNames[] = {
+    {"go.mod", "go"},
+    {"Cargo.toml", "cargo"},
+    {"CMakeLists.txt", "ctest"},
+    {"CTestTestfile.cmake", "ctest"},
+    {"pytest.ini", "pytest"},
+    {"pyproject.toml", "pytest"},
+    {"setup.py", "pytest"},
+    {"setup.cfg", "pytest"},
+    {"tox.ini", "pytest"},
+    {"conftest.py", "pytest"}};
 
 bool has_file(const fs::path& folder, std::string_view name) {
   std::error_code error;
@@ -421,7 +423,7 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
              each.find_first_of(is_name ? "\n/*?[" : "\n") != std::string::npos;
     };
     if (name == "setup" ? !value.is_string()
-                        : !is_list || !runner::is_one_of(name, kProjectLists)) {
+                        : !is_list || !runner::is_one_of(name, kListSettingNames)) {
       return project_error(folder,
                            std::string(name) +
                                " is unknown or has an invalid value; setup must be a string, and "
@@ -541,7 +543,7 @@ Result<std::vector<std::string>> recognise_project() {
   }
   Result<std::vector<std::string>> words = recognise_script();
   RETURN_IF_ERROR(words);
-  for (const auto& [file, tool] : kSigns) {
+  for (const auto& [file, tool] : kMarkerFileNames) {
     if (!has_file(".", file)) {
       continue;
     }

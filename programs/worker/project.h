@@ -36,7 +36,7 @@ struct IgnoredFilePolicy {
   std::vector<std::string> to_omit;
 };
 
-struct ProjectParts {
+struct ProjectListOptions {
   std::string build_tree;                   // if set, this tree is sent too, without object files
   std::vector<std::string> required_files;  // files to send even if git ignores them
   // The project's top directory. If it is a parent of the current directory and inside a git work
@@ -58,7 +58,7 @@ struct ProjectParts {
 // Lists the files to send to workers: those below the current directory that git does not ignore
 // (all of them if there is no git repository), plus those that `parts` adds. Fails with
 // kInvalidArgument if the tests may need a file that would not be sent.
-[[nodiscard]] Result<FileManifest> list_project(const ProjectParts& parts);
+[[nodiscard]] Result<FileManifest> list_project(const ProjectListOptions& parts);
 
 // Describes one file for the list that is sent to workers (FileManifest). If the file no longer
 // exists, the fields `link_target` and `digest` are both empty.

@@ -31,8 +31,9 @@ struct PskHandshakeState {
   const std::function<std::string(const std::string&)>* find_key = nullptr;  // server only
 };
 
-constexpr SSL_psk_client_cb_func kTellKey = [](SSL* tls, const char*, char* run, unsigned run_max,
-                                               unsigned char* key, unsigned key_max) -> unsigned {
+constexpr SSL_psk_client_cb_func kPskClientCallback = [](SSL* tls, const char*, char* run,
+                                                         unsigned run_max, unsigned char* key,
+                                                         unsigned key_max) -> unsigned {
   const auto* const handshake = static_cast<const PskHandshakeState*>(SSL_get_app_data(tls));
   if (handshake->run.size() >= run_max || handshake->key.size() > key_max) {
     return 0;
@@ -152,7 +153,7 @@ Result<PskStream> PskStream::connect(const std::string& address, const std::stri
   });
   RETURN_IF_ERROR(connected);
   const std::shared_ptr<SSL_CTX> context = make_context(TLS_client_method());
-  SSL_CTX_set_psk_client_callback(context.get(), kTellKey);
+  SSL_CTX_set_psk_client_callback(context.get(), kPskClientCallback);
   // Verification is on but no CA is loaded, so any certificate is rejected. A server can therefore
   // authenticate only with the pre-shared key.
   SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);

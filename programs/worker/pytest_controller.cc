@@ -20,12 +20,12 @@ namespace {
 
 // Returns the exit code of `quorate test` for the case that pytest exited without running tests.
 TestExitCode exit_without_tests(const runner::ProcessExit& process_exit) {
-  constexpr TestExitCode kExits[] = {TestExitCode::kPassed, TestExitCode::kFailed,
-                                     TestExitCode::kFailed, TestExitCode::kInfrastructure,
-                                     TestExitCode::kUsage,  TestExitCode::kUsage};
+  constexpr TestExitCode kPytestExitCodes[] = {TestExitCode::kPassed, TestExitCode::kFailed,
+                                               TestExitCode::kFailed, TestExitCode::kInfrastructure,
+                                               TestExitCode::kUsage,  TestExitCode::kUsage};
   const auto code = static_cast<size_t>(process_exit.exit_code);
-  if (process_exit.signal == 0 && code < std::size(kExits)) {
-    return kExits[code];
+  if (process_exit.signal == 0 && code < std::size(kPytestExitCodes)) {
+    return kPytestExitCodes[code];
   }
   return TestExitCode::kInfrastructure;
 }

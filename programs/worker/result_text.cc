@@ -13,7 +13,7 @@ constexpr size_t kUnpackedBytesMax = 16 * 1024 * 1024;
 constexpr size_t kStepBytes = 64 * 1024;
 constexpr int kGzipWindowBits = 15 + 16;
 constexpr int kMemoryLevel = 8;  // zlib's default
-constexpr std::string_view kGzipMark = "\x1f\x8b";
+constexpr std::string_view kGzipMagic = "\x1f\x8b";
 
 Bytef* bytes_of(const char* text) {
   // zlib does not modify its input, but declares it non-const.
@@ -50,7 +50,7 @@ std::string truncate_middle(std::string_view text, size_t size) {
 }  // namespace
 
 std::optional<std::string> pack_untruncated(std::string_view text) {
-  if (text.size() <= kPlainBytesMax && !text.starts_with(kGzipMark)) {
+  if (text.size() <= kPlainBytesMax && !text.starts_with(kGzipMagic)) {
     return std::string(text);
   }
   if (text.size() > kUnpackedBytesMax) {
@@ -71,7 +71,7 @@ std::string pack(std::string_view text) {
 }
 
 std::string unpack(std::string_view packed) {
-  if (!packed.starts_with(kGzipMark)) {
+  if (!packed.starts_with(kGzipMagic)) {
     return std::string(packed);
   }
   z_stream stream = {};

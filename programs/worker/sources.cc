@@ -24,21 +24,22 @@ using runner::FileShard;
 using runner::TestHistory;
 
 // With --divide, slow pytest files are split to balance the parallel test processes (slots). A file
-// is split if it takes longer than 1/kSharesPerSlot of one slot's share of the total test time.
-constexpr int64_t kSharesPerSlot = 4;
+// is split if it takes longer than 1/kFileSplitDivisor of one slot's share of the total test time.
+constexpr int64_t kFileSplitDivisor = 4;
 
 // The ctest flags that are passed through, and whether each takes a value.
-constexpr std::pair<std::string_view, bool> kSelection[] = {{"-R", true},
-                                                            {"-E", true},
-                                                            {"-L", true},
-                                                            {"-LE", true},
-                                                            {"-C", true},
-                                                            {"-I", true},
-                                                            {"-U", false},
-                                                            {"-FA", true},
-                                                            {"-FS", true},
-                                                            {"-FC", true},
-                                                            {"--output-on-failure", false}};
+constexpr std::pair<std::string_view, bool> kCtestSelectionFlags[] = {
+    {"-R", true},
+    {"-E", true},
+    {"-L", true},
+    {"-LE", true},
+    {"-C", true},
+    {"-I", true},
+    {"-U", false},
+    {"-FA", true},
+    {"-FS", true},
+    {"-FC", true},
+    {"--output-on-failure", false}};
 
 std::string resolve_build_tree(const std::string& argument) {
   if (!argument.empty()) {
@@ -54,9 +55,10 @@ Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
   runner::CtestOptions ctest;
   for (size_t at = 0; at < options.words.size(); ++at) {
     const std::string& word = options.words[at];
-    const auto known = std::find_if(std::begin(kSelection), std::end(kSelection),
-                                    [&word](const auto& each) { return each.first == word; });
-    if (known != std::end(kSelection)) {
+    const auto known =
+        std::find_if(std::begin(kCtestSelectionFlags), std::end(kCtestSelectionFlags),
+                     [&word](const auto& each) { return each.first == word; });
+    if (known != std::end(kCtestSelectionFlags)) {
       ctest.arguments.push_back(word);
       if (known->second && at + 1 < options.words.size()) {
         ctest.arguments.push_back(options.words[++at]);
@@ -114,8 +116,8 @@ Result<DiscoveredTests> find_suites(const runner::ToolAdapter& adapter, const Te
     return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
                                               ": use that tool's timeout, or --deadline");
   }
-  constexpr std::string_view kPoolsOfVitest[] = {"forks", "threads", "vmForks", "vmThreads"};
-  if (options.tool == "vitest" && runner::is_one_of(options.pool, kPoolsOfVitest)) {
+  constexpr std::string_view kVitestPools[] = {"forks", "threads", "vmForks", "vmThreads"};
+  if (options.tool == "vitest" && runner::is_one_of(options.pool, kVitestPools)) {
     return Status(
         Code::kInvalidArgument,
         "--pool selects a Quorate worker pool; to pass --pool to vitest, put it after --");
@@ -359,7 +361,7 @@ std::vector<FileShard> plan_files(const std::vector<std::string>& files, const T
     known[file_of(name)].emplace_back(name, &history);
     total = total + history.mean_duration;
   }
-  const Duration max = options.splits_files ? total / (kSharesPerSlot * options.slots) : total;
+  const Duration max = options.splits_files ? total / (kFileSplitDivisor * options.slots) : total;
   std::vector<FileShard> shards;
   for (const std::string& file : files_of_shard(files, options)) {
     const std::vector<FileShard> file_shards = split_file(file, known[file], max);

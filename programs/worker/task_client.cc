@@ -400,7 +400,7 @@ Result<verbs::AuditPage> TaskClient::audit(const NewRun& run) {
 }
 
 Status TaskClient::history(const std::string& pool, const std::string& suite, bool flaky,
-                           const SeeTest& see) {
+                           const TestHistoryVisitor& see) {
   std::string after;
   do {  // The loop follows the cursor `next`, because an empty page need not be the last one.
     const auto page = call(verbs::History{suite, pool, flaky, after, kPageItems});

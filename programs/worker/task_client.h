@@ -173,9 +173,9 @@ class TaskClient {
   // Returns, for every task, the log indexes of its final lease and of its verdict. They let a
   // client verify that each result was counted exactly once. Fetches as many pages as needed.
   [[nodiscard]] Result<verbs::AuditPage> audit(const NewRun& run);
-  using SeeTest = std::function<void(const verbs::TestHistoryView& test)>;
+  using TestHistoryVisitor = std::function<void(const verbs::TestHistoryView& test)>;
   [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool flaky,
-                               const SeeTest& see);
+                               const TestHistoryVisitor& see);
 
  private:
   template <class V>
@@ -210,8 +210,8 @@ struct ResourceAmounts {
 // Parses a size such as "512m" or "16g" into bytes.
 [[nodiscard]] Result<uint64_t> parse_byte_size(std::string_view text, std::string_view flag);
 // The valid range for lease durations and task time limits.
-inline constexpr cli::DurationLimits kTaskSpan = {.min = Duration::millis(1),
-                                                  .max = Duration::seconds(int64_t{365} * 86'400)};
+inline constexpr cli::DurationLimits kTaskDurationLimits = {
+    .min = Duration::millis(1), .max = Duration::seconds(int64_t{365} * 86'400)};
 // Splits a comma-separated list and drops empty items.
 [[nodiscard]] std::vector<std::string> split_comma_list(std::string_view text);
 

@@ -69,7 +69,7 @@ namespace {
 
 constexpr Duration kFrame = Duration::millis(100);
 // The interval between progress lines when the output is not a terminal, as in a CI log.
-constexpr Duration kReportEvery = Duration::seconds(30);
+constexpr Duration kProgressLineInterval = Duration::seconds(30);
 
 }  // namespace
 
@@ -78,7 +78,7 @@ ProgressDisplay::ProgressDisplay(const runner::RunProgressView& run, Terminal& t
     : terminal_(terminal),
       tty_(terminal.info()),
       screen_(run, tty_, now),
-      next_(now + (tty_.is_terminal ? kFrame : kReportEvery)) {}
+      next_(now + (tty_.is_terminal ? kFrame : kProgressLineInterval)) {}
 
 void ProgressDisplay::open() {
   is_open_ = true;
@@ -93,7 +93,7 @@ void ProgressDisplay::show(Instant now, const std::vector<runner::RecordId>& tes
   if (!tty_.is_terminal) {
     if (now >= next_) {
       text += screen_.progress_line(now);
-      next_ = now + kReportEvery;
+      next_ = now + kProgressLineInterval;
     }
     terminal_.draw(text, "");
     return;

@@ -455,13 +455,13 @@ int run_pytest(const TestOptions& options, HistoryStore& store, const std::strin
 // tests. With --shard, the number must be the same on all shards.
 uint32_t suite_shard_count(const TestOptions& options,
                            const std::optional<client::Options>& client_options) {
-  constexpr uint32_t kPartsPerWorker = 2;
+  constexpr uint32_t kShardsPerWorker = 2;
   if (options.shards > 1 || !client_options || runner::find_adapter(options.tool) == nullptr) {
     return options.only_tests ? 1 : options.shards;
   }
   const Result<std::vector<runner::WorkerState>> workers =
       TaskClient(*client_options).workers(options.pool);
-  return kPartsPerWorker *
+  return kShardsPerWorker *
          std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
 }
 

@@ -89,17 +89,17 @@ using runner::TeardownScope;
 using runner::TestProcessSpec;
 
 // Time between SIGINT and SIGKILL for the processes of a cancelled task.
-constexpr Duration kGrace = Duration::seconds(3);
+constexpr Duration kKillGracePeriod = Duration::seconds(3);
 // An idle pytest process exits after this time. Until then it keeps its session fixtures.
 constexpr Duration kPytestIdleMax = Duration::seconds(10);
 constexpr Duration kPytestExitTimeout = Duration::seconds(25);
 constexpr Duration kPollIntervalMax = Duration::seconds(1);
 // If a client sends nothing for this long while tasks wait for its files, the worker returns those
 // tasks to the cluster.
-constexpr Duration kSilenceMax = Duration::seconds(60);
+constexpr Duration kUploadIdleTimeout = Duration::seconds(60);
 constexpr Duration kFilePollInterval = Duration::millis(50);
 // The prefix of the run ID that is passed to pytest processes: run 3 has the ID "quorate-3".
-constexpr std::string_view kRunOfPytest = "quorate-";
+constexpr std::string_view kPytestRunIdPrefix = "quorate-";
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
 // Tasks that are waiting for the client's files or for the setup command.
@@ -178,7 +178,7 @@ class Worker {
       for (auto& [batch, active] : batches_) {
         advance(active);
       }
-      pool_.tear_down_fixtures(TeardownScope::kNotOfSession);
+      pool_.tear_down_fixtures(TeardownScope::kExceptSession);
       finish_batches();
       end_idle_pytest();
       handle_signals();
@@ -294,7 +294,7 @@ class Worker {
         }
       } else if (files.state == UploadedInputs::State::kFailed) {
         fail_leases(each.leases, files.error);
-      } else if (files.idle_time > kSilenceMax) {
+      } else if (files.idle_time > kUploadIdleTimeout) {
         fail_leases(each.leases, "timed out waiting for the client to send the files of " +
                                      each.run_payload.folder);
       } else {
@@ -353,7 +353,7 @@ class Worker {
     if (!attempts.empty()) {
       const std::string run = run_number_of(attempts.front());
       sessions_.begin(run, run_payload.key, wake_fd_.get());
-      sessions_.store_text(run, std::string(kDefectText), machine_error.output);
+      sessions_.store_text(run, std::string(kDefectTextName), machine_error.output);
       link_.reject_attempts(attempts, machine_error.message);
     }
   }
@@ -440,7 +440,7 @@ class Worker {
       sessions_.begin(job.run_number(), job.run_payload().key, wake_fd_.get());
       runner::PytestOptions pytest;
       pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
-      pytest.run_id = std::string(kRunOfPytest) + job.run_number();
+      pytest.run_id = std::string(kPytestRunIdPrefix) + job.run_number();
       pytest.folder = options_.folder;
       pytest.imports_all_files = job.run_payload().pytest_imports_all_files;
       pool_.start_pytest(process.slot, process.command, pytest);
@@ -485,8 +485,8 @@ class Worker {
         found == processes_.end() ? batches_.end() : batches_.find(found->second.batch_id);
     // An event without a job may come from a pytest process that is tearing down its session.
     if (job == batches_.end()) {
-      if (event.report.group.starts_with(kRunOfPytest)) {
-        handle_session_event(event.report.group.substr(kRunOfPytest.size()), event);
+      if (event.report.group.starts_with(kPytestRunIdPrefix)) {
+        handle_session_event(event.report.group.substr(kPytestRunIdPrefix.size()), event);
       }
       return;
     }
@@ -593,7 +593,7 @@ class Worker {
       return;
     }
     found->second.batch->interrupt();
-    found->second.kill_at = ProcessPool::now() + kGrace;
+    found->second.kill_at = ProcessPool::now() + kKillGracePeriod;
     signal(found->first, SIGINT);
   }
 
@@ -610,7 +610,7 @@ class Worker {
     for (auto& [batch, active] : batches_) {
       if (now >= active.kill_at) {
         signal(batch, SIGKILL);
-        active.kill_at = now + kGrace;
+        active.kill_at = now + kKillGracePeriod;
       }
     }
     for (const int number : signals_.drain()) {

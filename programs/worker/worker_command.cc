@@ -101,7 +101,7 @@ Status read_size_flags(const cli::Arguments& arguments, WorkerOptions& options) 
     }
   }
   if (const auto text = arguments.value("--lease")) {
-    const Result<Duration> lease = cli::parse_duration_flag(*text, "--lease", kTaskSpan);
+    const Result<Duration> lease = cli::parse_duration_flag(*text, "--lease", kTaskDurationLimits);
     RETURN_IF_ERROR(lease);
     options.offer.lease = *lease;
   }

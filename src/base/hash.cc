@@ -39,9 +39,9 @@ constexpr Table next_slicing_table(const Table& table) {
   return next;
 }
 
-constexpr Table kOneBehind = next_slicing_table(kCrc16Table);
-constexpr Table kTwoBehind = next_slicing_table(kOneBehind);
-constexpr Table kThreeBehind = next_slicing_table(kTwoBehind);
+constexpr Table kCrc16Slice1 = next_slicing_table(kCrc16Table);
+constexpr Table kCrc16Slice2 = next_slicing_table(kCrc16Slice1);
+constexpr Table kCrc16Slice3 = next_slicing_table(kCrc16Slice2);
 
 template <class Word>
 uint64_t load(const char* at) {
@@ -76,8 +76,8 @@ uint16_t crc16(std::string_view bytes) {
   uint16_t crc = 0;
   for (; bytes.size() >= 4; bytes.remove_prefix(4)) {
     const auto at = [bytes](size_t i) { return static_cast<uint8_t>(bytes[i]); };
-    crc = kThreeBehind[(crc >> 8) ^ at(0)] ^ kTwoBehind[(crc & 0xff) ^ at(1)] ^ kOneBehind[at(2)] ^
-          kCrc16Table[at(3)];
+    crc = kCrc16Slice3[(crc >> 8) ^ at(0)] ^ kCrc16Slice2[(crc & 0xff) ^ at(1)] ^
+          kCrc16Slice1[at(2)] ^ kCrc16Table[at(3)];
   }
   for (const char byte : bytes) {
     crc = static_cast<uint16_t>((crc << 8) ^ kCrc16Table[(crc >> 8) ^ static_cast<uint8_t>(byte)]);

@@ -25,7 +25,7 @@ inline constexpr size_t kBatchItemsMax = 10'000;
 inline constexpr size_t kConnectionsMax = 20'000;
 // The number of connections that are checked for timeouts at a time. That takes about 50
 // microseconds.
-inline constexpr size_t kConnectionsSweptAtOnce = 64;
+inline constexpr size_t kConnectionsPerSweep = 64;
 
 // The maximum payload of a Raft log entry: the largest request, plus the header that the node adds.
 inline constexpr size_t kEntryBytesMax = kRequestBytesMax + 64 * 1024;
@@ -65,7 +65,7 @@ inline constexpr size_t kServedCallsMax = 65'536;
 inline constexpr size_t kPeersMax = 1'024;
 // The maximum number of accepted connections from other nodes that have not yet identified
 // themselves. A further connection displaces one of them.
-inline constexpr size_t kGreetingLinksMax = 64;
+inline constexpr size_t kHandshakingLinksMax = 64;
 // The maximum number of bytes queued for sending to one peer. Further messages are dropped, and
 // Raft resends what is needed.
 inline constexpr size_t kPeerQueueBytesMax = 64 * 1024 * 1024;
@@ -107,7 +107,7 @@ inline constexpr uint32_t kGroupsMax = 65'536;
 inline constexpr size_t kSessionsMax = 100'000;
 // The maximum size of a response that is stored for retries. If the response was larger, a retry
 // fails with unknown_outcome.
-inline constexpr size_t kSessionAnswerBytesMax = 64 * 1024;
+inline constexpr size_t kSessionResponseBytesMax = 64 * 1024;
 // The maximum total size of the data that one group keeps for retries. At the limit, the records
 // that would expire first are dropped.
 inline constexpr size_t kSessionBytesMax = 64 * 1024 * 1024;
@@ -119,8 +119,8 @@ inline constexpr int64_t kSessionTtlMillisMin = 1'000;
 inline constexpr int64_t kSessionTtlMillisMax = 24 * 3'600 * 1'000;
 // The maximum number of responses that one group stores by idempotency key, and how long it keeps
 // each. That time is longer than clients keep retrying.
-inline constexpr size_t kKeyedAnswersMax = 100'000;
-inline constexpr int64_t kKeyedAnswerMillis = 10 * 60 * 1'000;
+inline constexpr size_t kIdempotencyKeysMax = 100'000;
+inline constexpr int64_t kIdempotencyKeyTtlMillis = 10 * 60 * 1'000;
 // The maximum number of items that one expiry command removes, so that applying it takes well under
 // a millisecond.
 inline constexpr size_t kExpireItemsMax = 1'000;
@@ -210,7 +210,7 @@ inline constexpr size_t kLockCycleBytesMax = 4'096;
 inline constexpr uint64_t kLockPermitsMax = 1'000'000'000;
 // The maximum number of lock holders and waiters that one response lists. The response still
 // reports the full counts.
-inline constexpr size_t kLockShownMax = 1'000;
+inline constexpr size_t kLockListedClientsMax = 1'000;
 // The maximum number of queues in one group, and the maximum total size of their contents, which
 // must fit into memory and into a snapshot.
 inline constexpr size_t kQueuesMax = 100'000;

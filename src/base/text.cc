@@ -38,17 +38,17 @@ size_t plain_prefix_length(std::string_view text, IsSpecial is_special) {
   return at;
 }
 
-constexpr uint64_t kEachByte = 0x0101010101010101;
-constexpr uint64_t kHighBits = kEachByte * 0x80;
+constexpr uint64_t kLowBits = 0x0101010101010101;
+constexpr uint64_t kHighBits = kLowBits * 0x80;
 
 // True if one of the eight bytes is below `bound`, which is at most 128.
 constexpr bool has_byte_below(uint64_t word, uint64_t bound) {
-  return ((word - kEachByte * bound) & ~word & kHighBits) != 0;
+  return ((word - kLowBits * bound) & ~word & kHighBits) != 0;
 }
 
 bool needs_escaping(uint64_t word) {
-  return has_byte_below(word, 0x20) || has_byte_below(word ^ kEachByte * '"', 1) ||
-         has_byte_below(word ^ kEachByte * '\\', 1);
+  return has_byte_below(word, 0x20) || has_byte_below(word ^ kLowBits * '"', 1) ||
+         has_byte_below(word ^ kLowBits * '\\', 1);
 }
 
 bool has_non_ascii(uint64_t word) { return (word & kHighBits) != 0; }

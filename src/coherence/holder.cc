@@ -11,7 +11,7 @@ namespace {
 
 // A node may serve cached responses only while it has a lease from the leader. After the last cache
 // hit, it renews the lease this many more times (ten seconds by default), and then lets it expire.
-constexpr uint32_t kRenewalsUnused = 200;
+constexpr uint32_t kIdleRenewalsMax = 200;
 
 // A stale line is dropped after this many writes without a read, because each write of its key has
 // to wait for this node.
@@ -22,7 +22,7 @@ constexpr uint8_t kUnreadWritesMax = 16;
 constexpr size_t kNotificationsMax = 64;
 
 // The statistics count each exchange as two messages: a request and its response.
-constexpr uint64_t kMessagesEach = 2;
+constexpr uint64_t kMessagesPerExchange = 2;
 
 // Shortens a cache lease by 10 % to allow for clock drift, as is done for Raft leader leases.
 Duration apply_drift_margin(Duration lease) {
@@ -72,7 +72,7 @@ CacheLine* CacheHolder::find_leased(const LineQuery& query, Instant now) {
 void CacheHolder::count_hit(CacheLine& line) {
   line.region->on_hit(line);
   ++line.region->counts.hits;
-  leases_[scopes_[line.scope.index].lease_index].renewals_left = kRenewalsUnused;
+  leases_[scopes_[line.scope.index].lease_index].renewals_left = kIdleRenewalsMax;
 }
 
 bool CacheHolder::is_leased(const LeaseScope& scope, Instant now) const {
@@ -135,7 +135,7 @@ CacheHolder::PendingFill CacheHolder::extract_request(RequestId id) {
 CacheHolder::FillResult CacheHolder::on_fill(RequestId id, NodeId home, const FillHeader& fill,
                                              std::string_view answer, Instant now) {
   const PendingFill request = extract_request(id);
-  region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesEach;
+  region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesPerExchange;
   if (fill.is_cacheable) {
     if (fill.lease > Duration()) {
       apply_grant(leases_[lease_of(home)], {request.sent_at, fill.session, fill.lease});
@@ -197,7 +197,7 @@ void CacheHolder::insert_line(const PendingFill& request, uint32_t scope, const 
   line.answer = answer;
   line.number = std::max(fill.number, request.last_invalidation);
   line.is_refreshable = request.is_refreshable;
-  leases_[scopes_[scope].lease_index].renewals_left = kRenewalsUnused;
+  leases_[scopes_[scope].lease_index].renewals_left = kIdleRenewalsMax;
   region.on_insert(line);
   if (is_stale) {
     region.mark_stale(line);
@@ -406,7 +406,7 @@ void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t 
     }
   }
   for (Region* const region : regions) {
-    region->counts.messages += kMessagesEach + (invalidation.is_logged ? 1 : 0);
+    region->counts.messages += kMessagesPerExchange + (invalidation.is_logged ? 1 : 0);
   }
 }
 

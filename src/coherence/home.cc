@@ -332,7 +332,7 @@ std::optional<size_t> CacheHome::peer_index_of(NodeId node) {
   if (found != peers_.end()) {
     return static_cast<size_t>(found - peers_.begin());
   }
-  if (peers_.size() == kPlacesMax) {
+  if (peers_.size() == kPeerMaskBits) {
     return std::nullopt;
   }
   peers_.push_back({.node = node, .session = options_.first_number, .lease_end = {}});

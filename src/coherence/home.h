@@ -134,7 +134,7 @@ class CacheHome {
 
  private:
   using PeerMask = uint64_t;  // a set of nodes: bit i stands for peers_[i], whose "place" is i
-  static constexpr size_t kPlacesMax = 64;
+  static constexpr size_t kPeerMaskBits = 64;
 
   struct HolderLease {
     NodeId node;

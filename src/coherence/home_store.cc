@@ -116,14 +116,14 @@ using Step = HomeRequest::Verb;
 
 // The maximum number of values that one kSweep or kDrain request removes. The limit keeps the
 // request from blocking the event loop for long.
-constexpr uint64_t kSweptMax = 10'000;
+constexpr uint64_t kRemovalsPerSweepMax = 10'000;
 
 // Dirty values, which are not in the backing store yet, exist only in the leader's memory. So the
 // leader saves them before it transfers the leadership. Once at most this many are left, it blocks
 // new writes to write-back regions, so that it can finish. Saving the rest takes only milliseconds.
-constexpr uint64_t kLastUnsaved = 500;
+constexpr uint64_t kFinalDirtyValuesMax = 500;
 
-constexpr Duration kFinishedFor = Duration::millis(limits::kKeyedAnswerMillis);
+constexpr Duration kFinishedWriteTtl = Duration::millis(limits::kIdempotencyKeyTtlMillis);
 
 }  // namespace
 
@@ -285,7 +285,7 @@ HomeStore::WriteReadiness HomeStore::write_readiness(GroupId group, const HomeRe
   }
   const Group& group_state = groups_.at(group);
   if (request.is_dirty() && group_state.is_transferring &&
-      group_state.unsaved_count <= kLastUnsaved) {
+      group_state.unsaved_count <= kFinalDirtyValuesMax) {
     return WriteReadiness::kBusy;
   }
   const auto usage = region_usage_.find(request.region);
@@ -387,7 +387,7 @@ const HomeStore::FinishedWrite* HomeStore::find_finished_write(GroupId id,
                                                                Stamp now) const {
   const auto& finished = groups_.at(id).finished_writes;
   const auto found = request.write_id.key.none() ? finished.end() : finished.find(request.write_id);
-  const bool is_known = found != finished.end() && now < found->second.at + kFinishedFor;
+  const bool is_known = found != finished.end() && now < found->second.at + kFinishedWriteTtl;
   if (!is_known || found->second.is_in_doubt) {
     return nullptr;
   }
@@ -401,7 +401,8 @@ bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
   const auto& finished = groups_.at(id).finished_writes;
   const auto first = finished.lower_bound({.key = write.key});
   return first != finished.end() && first->first.key == write.key &&
-         first->first.fingerprint != write.fingerprint && now < first->second.at + kFinishedFor;
+         first->first.fingerprint != write.fingerprint &&
+         now < first->second.at + kFinishedWriteTtl;
 }
 
 // Returns true if the request is a retry, and this node cannot tell whether the first attempt was
@@ -438,8 +439,8 @@ void HomeStore::record_finished_write(GroupId id, const HomeRequest& request,
   }
   Group& group = groups_.at(id);
   while (!group.finish_order.empty() &&
-         (group.finish_order.size() >= limits::kKeyedAnswersMax ||
-          group.finished_writes.at(group.finish_order.front()).at + kFinishedFor <= now)) {
+         (group.finish_order.size() >= limits::kIdempotencyKeysMax ||
+          group.finished_writes.at(group.finish_order.front()).at + kFinishedWriteTtl <= now)) {
     const auto oldest = group.finished_writes.extract(group.finish_order.front());
     group.dedup_window_start = std::max(group.dedup_window_start, oldest.mapped().at);
     group.finish_order.pop_front();
@@ -511,7 +512,7 @@ HomeAnswer HomeStore::sweep(GroupId group, const HomeRequest& request, Stamp now
   Keys& keys = found->second;
   for (auto at = keys.lower_bound(request.key);
        at != keys.end() && at->first.starts_with(request.key);) {
-    if (answer.count == kSweptMax) {
+    if (answer.count == kRemovalsPerSweepMax) {
       answer.succeeded = false;
       break;
     }

@@ -11,7 +11,7 @@ namespace {
 constexpr uint8_t kSmall = 1;
 constexpr uint8_t kMain = 2;
 constexpr uint8_t kHitsMax = 3;
-constexpr size_t kSmallShare = 10;
+constexpr size_t kSmallQueueDivisor = 10;
 
 }  // namespace
 
@@ -87,8 +87,8 @@ bool Region::is_full() const {
 }
 
 bool Region::small_is_full() const {
-  return small_.count() > options_.entries_max / kSmallShare ||
-         small_.bytes() > options_.bytes_max / kSmallShare;
+  return small_.count() > options_.entries_max / kSmallQueueDivisor ||
+         small_.bytes() > options_.bytes_max / kSmallQueueDivisor;
 }
 
 CacheLine* Region::next_victim() {

@@ -17,7 +17,7 @@ static_assert(state::Machine<State>);
 constexpr int64_t kLeaseMicrosMax = 60 * 1'000'000;
 
 constexpr uint8_t kLeaseCommand = 0;
-constexpr uint8_t kPlaceCommand = 1;
+constexpr uint8_t kRegionEpochCommand = 1;
 constexpr size_t kImageBytesMax = 8 + size_t{13} * (limits::kKeyspacesMax + 1);
 
 class StateSnapshot final : public state::SnapshotSource {
@@ -45,7 +45,7 @@ RegionEpoch::RegionStage read_stage(Reader& reader) {
 std::string State::encode_command(const Command& command) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(command.region_epoch.has_value() ? kPlaceCommand : kLeaseCommand);
+  writer.u8(command.region_epoch.has_value() ? kRegionEpochCommand : kLeaseCommand);
   if (command.region_epoch.has_value()) {
     writer.varint(command.region);
     writer.varint(command.region_epoch->epoch);
@@ -60,7 +60,7 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
   Reader reader(bytes);
   const uint8_t kind = reader.u8();
   const uint64_t number = reader.varint();
-  if (kind == kPlaceCommand) {
+  if (kind == kRegionEpochCommand) {
     const RegionEpoch region_epoch{reader.varint(), read_stage(reader)};
     if (reader.done() && number <= limits::kKeyspacesMax) {
       return Command{.region = static_cast<uint32_t>(number), .region_epoch = region_epoch};

@@ -20,7 +20,7 @@ namespace quorate::env {
 
 class SlewingClock final : public Clock {
  public:
-  static constexpr int64_t kSlewShare = 8;
+  static constexpr int64_t kSlewRateDivisor = 8;
   // The system clock is read at most this often. A read costs as much as looking up a key, which is
   // too much for every call of wall().
   static constexpr Duration kWallReadInterval = Duration::micros(100);
@@ -38,7 +38,7 @@ class SlewingClock final : public Clock {
     now = std::max(now, last_query_at_);
     last_query_at_ = now;
     if (now - wall_read_at_ >= kWallReadInterval) {
-      const Duration max_step = (now - wall_read_at_) / kSlewShare;
+      const Duration max_step = (now - wall_read_at_) / kSlewRateDivisor;
       wall_read_at_ = now;
       const Duration error = offset_of(system_clock_.wall(), now) + correction_ - offset_;
       offset_ = offset_ + std::clamp(error, Duration() - max_step, max_step);
@@ -61,10 +61,10 @@ class SlewingClock final : public Clock {
  private:
   // Added to each reading of the system clock, which is truncated to microseconds. Otherwise wall()
   // could lag behind the true system time, and a key could briefly outlive its TTL.
-  static constexpr Duration kRoundedOff = Duration::nanos(999);
+  static constexpr Duration kTruncationMargin = Duration::nanos(999);
 
   static Duration offset_of(Stamp wall, Instant now) {
-    return Duration::micros(wall.micros()) + kRoundedOff - Duration::nanos(now.nanos());
+    return Duration::micros(wall.micros()) + kTruncationMargin - Duration::nanos(now.nanos());
   }
 
   const Clock& system_clock_;

@@ -14,7 +14,7 @@ class TestGate final : public listener::Authenticator {
   explicit TestGate(boost::asio::io_context& loop) : loop_(loop) {}
 
   void authenticate(const listener::Credentials& credentials, std::string_view,
-                    Admitted done) override {
+                    AuthCallback done) override {
     const auto known = std::make_shared<const Caller>(
         "ann", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}});
     if (credentials.secret == "late") {

@@ -285,13 +285,13 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
 
 constexpr ParameterDoc kAccessName[] = {
     {"name", ParameterLocation::kPath, "string", "Name of the user or token."}};
-constexpr ParameterDoc kListed[] = {
+constexpr ParameterDoc kPageParameters[] = {
     {"after", ParameterLocation::kQuery, "string", "The last name of the previous page."},
     {"consistency", ParameterLocation::kQuery, "string",
      "linearizable (default), follower, bounded, eventual."},
     {"bound", ParameterLocation::kQuery, "string",
      "With consistency=bounded: how stale the list may be."}};
-constexpr ParameterDoc kRightsOver[] = {
+constexpr ParameterDoc kRightsParameters[] = {
     {"service", ParameterLocation::kQuery, "string",
      "Also return the caller's rights in this service, in the field \"may\"."},
     {"prefix", ParameterLocation::kQuery, "string",
@@ -313,7 +313,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .group = "Access",
       .summary = "Show the authenticated user or token, and list the services for which rights can "
                  "be granted.",
-      .parameters = kRightsOver,
+      .parameters = kRightsParameters,
       .response_example = R"({"controlled":true,"name":"ada","administers":false,)"
                           R"("services":["kv","lock","queue"]})"},
      who_am_i},
@@ -321,7 +321,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .pattern = "/access/users",
       .group = "Access",
       .summary = "List users and their rights, one page at a time.",
-      .parameters = kListed,
+      .parameters = kPageParameters,
       .response_example = kUsersExample,
       .access = RouteAccess::kAdmin},
      list<AccessKind::kUser>},
@@ -347,7 +347,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .pattern = "/access/tokens",
       .group = "Access",
       .summary = "List tokens and their rights, one page at a time. The secrets are not returned.",
-      .parameters = kListed,
+      .parameters = kPageParameters,
       .response_example = kTokensExample,
       .access = RouteAccess::kAdmin},
      list<AccessKind::kToken>},

@@ -23,9 +23,9 @@ constexpr size_t kInputBytesBody = 64 * 1024;
 constexpr size_t kInputBytesSmallBody = 8 * 1024;
 // With access control, a body larger than this is only read after its sender has been
 // authenticated.
-constexpr size_t kBodyBytesOfStrangers = 16 * 1024;
+constexpr size_t kUnauthenticatedBodyBytesMax = 16 * 1024;
 // When the node shuts down, a client that has begun a request gets this long to finish its headers.
-constexpr Duration kRestOfHead = Duration::seconds(1);
+constexpr Duration kShutdownHeaderTimeout = Duration::seconds(1);
 
 constexpr char kFull[] =
     "this node has no buffer space left for unfinished requests; try another node, or try later";
@@ -59,7 +59,7 @@ Response decoding_error(const Status& status) {
   Response response = error_response(status);
   if (status.code() == Code::kInvalidArgument) {
     response.status = 415;
-    response.headers.emplace_back("Accept-Encoding", kCodingsTaken);
+    response.headers.emplace_back("Accept-Encoding", kAcceptedEncodings);
   }
   return response;
 }
@@ -230,10 +230,11 @@ bool Connection::begin_body() {
   return true;
 }
 
-// True if the request body is larger than kBodyBytesOfStrangers, or if its length is unknown.
+// True if the request body is larger than kUnauthenticatedBodyBytesMax, or if its length is
+// unknown.
 bool Connection::has_large_body() const {
   const auto length = parser_->content_length();
-  return !length.has_value() || *length > kBodyBytesOfStrangers;
+  return !length.has_value() || *length > kUnauthenticatedBodyBytesMax;
 }
 
 void Connection::dispatch() {
@@ -256,7 +257,7 @@ void Connection::dispatch() {
     return;
   }
   if (exchange->has_expensive_body()) {
-    shared_->queue_work(Server::SharedState::kLargeBodies,
+    shared_->queue_work(Server::SharedState::kLargeBodyFlow,
                         [self = self(), exchange] { self->route(exchange); });
   } else {
     route(exchange);
@@ -331,7 +332,7 @@ void Connection::handle(const std::weak_ptr<Server::SharedState>& server,
   const std::optional<Status> decoded = exchange->decode_body(shared->options.body_bytes_max);
   if (!decoded.has_value()) {
     const auto resume = exchange->request().caller != nullptr ? authenticate_and_handle : handle;
-    shared->queue_work(Server::SharedState::kLargeBodies,
+    shared->queue_work(Server::SharedState::kLargeBodyFlow,
                        std::bind_front(resume, server, exchange));
   } else if (!decoded->ok()) {
     exchange->send(decoding_error(*decoded));
@@ -416,7 +417,7 @@ void Connection::on_drain() {
   } else if (state_ == State::kHead) {
     // The client has begun a request. Give it a moment to finish, but do not let it delay the
     // shutdown.
-    set_deadline(std::min(deadline(), shared_->now() + kRestOfHead));
+    set_deadline(std::min(deadline(), shared_->now() + kShutdownHeaderTimeout));
   } else if (state_ == State::kIdle && input().empty()) {
     end_requests();
     flush();

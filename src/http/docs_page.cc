@@ -344,7 +344,7 @@ constexpr std::string_view kPageExample = "<!doctype html>...";
 
 // A script that puts the page's real address into the curl example. Behind a proxy, only the
 // browser knows that address.
-constexpr std::string_view kTryHere =
+constexpr std::string_view kCurlAddressScript =
     "<script>const e=document.getElementById('try');"
     "e.textContent=e.textContent.replaceAll('http://127.0.0.1:8001',location.origin)</script>";
 
@@ -474,7 +474,7 @@ std::string docs_page(const Router& router, std::string_view version) {
       "and <code>Quorate-Staleness-Ms</code>.</p><pre id=try>curl -X PUT --data-binary hello "
       "'http://127.0.0.1:8001/v1/kv/greeting?ttl=1h'\n"
       "curl http://127.0.0.1:8001/v1/kv/greeting</pre>";
-  out += kTryHere;
+  out += kCurlAddressScript;
   for (const std::string_view group : route_groups(router)) {
     write_route_group(router, group, out);
   }

@@ -16,7 +16,7 @@ namespace {
 constexpr int kGzipWindowBits = 15 + 16;  // the largest window, with a gzip header
 constexpr int kMemoryLevel = 8;           // zlib's default
 constexpr size_t kPieceBytes = 64 * 1024;
-constexpr size_t kPiecesAtOnce = 16;
+constexpr size_t kPiecesPerStep = 16;
 // The maximum number of gzip members or zstd frames in one body. An empty one takes only a few
 // bytes but still costs work, so the size limit alone would not bound the work.
 constexpr size_t kPartsMax = 1'000;
@@ -183,7 +183,7 @@ bool compress_body(ContentEncoding encoding, std::string_view body, std::string&
 
 class Decompressor::Decoder {
  public:
-  enum class DecodeStatus { kMore, kPartEnds, kEnd, kBad };
+  enum class DecodeStatus { kMore, kEndOfFrame, kEnd, kBad };
   virtual ~Decoder() = default;
   // Writes at most `size` bytes, and sets `written`.
   virtual DecodeStatus next(char* out, size_t size, size_t& written) = 0;
@@ -209,7 +209,7 @@ class Decompressor::Inflater final : public Decoder {
         return DecodeStatus::kEnd;
       }
       if (inflateReset(&stream_) == Z_OK) {
-        return DecodeStatus::kPartEnds;
+        return DecodeStatus::kEndOfFrame;
       }
       return DecodeStatus::kBad;
     }
@@ -237,7 +237,7 @@ class Decompressor::ZstdDecoder final : public Decoder {
     const size_t remaining_hint = ZSTD_decompressStream(context_, &output, &in_);
     written = output.pos;
     if (remaining_hint == 0) {
-      return in_.pos == in_.size ? DecodeStatus::kEnd : DecodeStatus::kPartEnds;
+      return in_.pos == in_.size ? DecodeStatus::kEnd : DecodeStatus::kEndOfFrame;
     }
     // The frame is truncated if all input is used, there was room for more output, and the frame
     // has not ended.
@@ -266,7 +266,7 @@ Decompressor::Decompressor(ContentEncoding encoding, std::string_view compressed
 Decompressor::~Decompressor() = default;
 
 bool Decompressor::step() {
-  for (size_t piece = 0; decoder_ != nullptr && piece < kPiecesAtOnce; ++piece) {
+  for (size_t piece = 0; decoder_ != nullptr && piece < kPiecesPerStep; ++piece) {
     const size_t old_size = body_.size();
     // Allow one byte more than the limit, to detect a body that exceeds it.
     body_.resize(std::min(old_size + kPieceBytes, bytes_max_ + 1));
@@ -274,7 +274,7 @@ bool Decompressor::step() {
     const Decoder::DecodeStatus decode_status =
         decoder_->next(body_.data() + old_size, body_.size() - old_size, written);
     body_.resize(old_size + written);
-    if (decode_status == Decoder::DecodeStatus::kPartEnds) {
+    if (decode_status == Decoder::DecodeStatus::kEndOfFrame) {
       ++frame_count_;
     }
     if (body_.size() > bytes_max_) {

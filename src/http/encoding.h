@@ -27,7 +27,7 @@ enum class ContentEncoding { kIdentity, kGzip, kZstd };
     std::string_view content_encoding);
 [[nodiscard]] std::string_view name_of(ContentEncoding encoding);
 // The codings that requests may use, for the Accept-Encoding header of a response.
-inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
+inline constexpr std::string_view kAcceptedEncodings = "gzip, zstd";
 
 // Returns the coding with the highest weight in an Accept-Encoding header; zstd wins a tie. The
 // wildcard '*' is read as gzip if the header does not exclude gzip, since every client supports it.

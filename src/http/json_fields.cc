@@ -17,10 +17,10 @@ using verb::Field;
 
 namespace {
 
-constexpr std::string_view kCodedSuffix = "_base64";
+constexpr std::string_view kBase64Suffix = "_base64";
 // Most requests have at most this many fields. Reserving this capacity for the field names avoids
 // reallocations.
-constexpr size_t kUsualFieldsMax = 16;
+constexpr size_t kReservedFieldCount = 16;
 
 std::string_view view_of(json::string_view text) { return {text.data(), text.size()}; }
 
@@ -72,7 +72,7 @@ const json::value* JsonFieldSource::find(const Field& field) {
   if (request_ != nullptr && field.rule.resource == verb::ResourceRole::kScope) {
     return nullptr;  // a scope is only read from the query string
   }
-  known_fields_.reserve(kUsualFieldsMax);
+  known_fields_.reserve(kReservedFieldCount);
   known_fields_.push_back(field.name);
   const json::value* const value = object_->if_contains({field.name.data(), field.name.size()});
   return value == nullptr || value->is_null() ? nullptr : value;
@@ -100,7 +100,7 @@ std::optional<std::string_view> JsonFieldSource::text(const Field& field) {
       return std::nullopt;
     }
     const std::string_view text = view_of(value->get_string());
-    if (!list_name_.ends_with(kCodedSuffix)) {
+    if (!list_name_.ends_with(kBase64Suffix)) {
       return text;
     }
     std::optional<std::string> bytes = base64_decode(text);
@@ -175,7 +175,7 @@ std::optional<bool> JsonFieldSource::flag(const Field& field) {
 void JsonFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)> on_item) {
   const json::value* value = find(field);
   std::string name(field.name);
-  const std::string base64_name = name + std::string(kCodedSuffix);
+  const std::string base64_name = name + std::string(kBase64Suffix);
   if (object_ != nullptr && object_->contains(base64_name)) {
     if (value != nullptr) {
       record_error(
@@ -216,13 +216,13 @@ void JsonFieldSource::pairs(const Field& field, Pairs on_pair) {
     }
     std::string_view name = view_of(pair.key());
     std::string_view text = view_of(pair.value().get_string());
-    if (name.ends_with(kCodedSuffix)) {
+    if (name.ends_with(kBase64Suffix)) {
       std::optional<std::string> bytes = base64_decode(text);
       if (!bytes.has_value()) {
         record_error(invalid_argument_error("'" + std::string(name) + "' must be base64"));
         return;
       }
-      name.remove_suffix(kCodedSuffix.size());
+      name.remove_suffix(kBase64Suffix.size());
       text = arena_.emplace_back(std::move(*bytes));
     }
     on_pair(name, text);
@@ -233,7 +233,7 @@ Status JsonFieldSource::finish() {
   if (object_ != nullptr) {
     for (const auto& field : *object_) {
       std::string_view name = view_of(field.key());
-      name.remove_suffix(name.ends_with(kCodedSuffix) ? kCodedSuffix.size() : 0);
+      name.remove_suffix(name.ends_with(kBase64Suffix) ? kBase64Suffix.size() : 0);
       if (std::find(known_fields_.begin(), known_fields_.end(), name) == known_fields_.end()) {
         std::string known_names;
         for (const std::string_view known_name : known_fields_) {

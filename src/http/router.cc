@@ -163,14 +163,14 @@ struct ConditionalHeader {
   std::string_view header;
   std::string_view parameter = {};
 };
-constexpr ConditionalHeader kGuards[] = {{"quorate-keyspace", "keyspace"},
-                                         {"quorate-fence", "fence"},
-                                         {"quorate-ttl", "ttl"},
-                                         {"quorate-consistency", "consistency"},
-                                         {"quorate-bound", "bound"},
-                                         {"if-match"},
-                                         {"if-none-match"},
-                                         {"if-unmodified-since"}};
+constexpr ConditionalHeader kConditionalHeaders[] = {{"quorate-keyspace", "keyspace"},
+                                                     {"quorate-fence", "fence"},
+                                                     {"quorate-ttl", "ttl"},
+                                                     {"quorate-consistency", "consistency"},
+                                                     {"quorate-bound", "bound"},
+                                                     {"if-match"},
+                                                     {"if-none-match"},
+                                                     {"if-unmodified-since"}};
 
 // True if the header is allowed on every route. Any other Quorate- header that a route does not
 // support is refused: it is misspelled, or it belongs to a later release and must not be ignored.
@@ -201,10 +201,10 @@ Status resolve_headers(const RouteDoc& route, Request& request) {
       continue;
     }
     const ConditionalHeader* const conditional =
-        std::ranges::find_if(kGuards, [&name = name](const ConditionalHeader& each) {
+        std::ranges::find_if(kConditionalHeaders, [&name = name](const ConditionalHeader& each) {
           return equals_ignore_case(name, each.header);
         });
-    const bool is_conditional = conditional != std::end(kGuards);
+    const bool is_conditional = conditional != std::end(kConditionalHeaders);
     if (!is_conditional && equals_ignore_case(name.substr(0, 3), "if-")) {
       continue;  // If-Modified-Since and If-Range are only optimizations
     }

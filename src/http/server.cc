@@ -43,7 +43,7 @@ listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
           .replaceable_connections = kOperatorConnections};
 }
 
-// The result is never SharedState::kLargeBodies.
+// The result is never SharedState::kLargeBodyFlow.
 uint32_t queue_id_of(const SocketExchange& exchange) {
   const Caller* const caller = exchange.request().caller.get();
   if (caller != nullptr) {
@@ -85,12 +85,12 @@ void Server::SharedState::queue_work(uint32_t queue_id, UniqueFunction<void()> n
 }
 
 void Server::SharedState::run_handler(const std::shared_ptr<SocketExchange>& exchange) {
-  constexpr Duration kSlowHandler = Duration::micros(100);
+  constexpr Duration kSlowHandlerThreshold = Duration::micros(100);
   const Instant started_at = now();
   exchange->route()->handler(exchange->request(), Responder(exchange));
   const Duration elapsed = now() - started_at;
   // Queueing only pays if such handlers follow each other closely.
-  if (elapsed >= kSlowHandler &&
+  if (elapsed >= kSlowHandlerThreshold &&
       started_at - std::exchange(slow_handler_end, started_at + elapsed) < elapsed) {
     queue_work(queue_id_of(*exchange), [] {});
   }
@@ -121,7 +121,7 @@ void Server::SharedState::queue_request(const std::shared_ptr<SocketExchange>& e
 
 void Server::SharedState::schedule_queued_work() {
   loop_.post([self = weak_from_this()] {
-    constexpr Duration kTurn = Duration::millis(2);
+    constexpr Duration kTaskTimeSlice = Duration::millis(2);
     const auto shared = std::static_pointer_cast<SharedState>(self.lock());
     if (!shared || shared->work_queues.empty()) {
       return;
@@ -130,7 +130,7 @@ void Server::SharedState::schedule_queued_work() {
     auto& [queue_id, tasks] =
         next == shared->work_queues.end() ? *shared->work_queues.begin() : *next;
     shared->last_queue_id = queue_id;
-    const Instant end = shared->now() + kTurn;
+    const Instant end = shared->now() + kTaskTimeSlice;
     for (; !tasks.empty() && shared->now() < end; tasks.pop_front()) {
       tasks.front()();
     }

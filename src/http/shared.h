@@ -30,7 +30,7 @@ struct Server::SharedState final : listener::ConnectionSet {
   void on_sweep() override;
   // Queues a task that may take milliseconds, so that the event loop serves other connections in
   // between. The flows take turns. Each user is a flow, or each route if there are no users.
-  static constexpr uint32_t kLargeBodies = 0;  // the flow that parses and decompresses them
+  static constexpr uint32_t kLargeBodyFlow = 0;  // the flow that parses and decompresses them
   void queue_work(uint32_t queue_id, UniqueFunction<void()> work);
   // Runs the handler of a request's route. After slow ones, the next requests of the flow must be
   // queued, so that they delay neither other flows nor Raft.

@@ -28,7 +28,7 @@ struct Credentials {
 
 class Authenticator {
  public:
-  using Admitted = UniqueFunction<void(Result<CallerRef>)>;
+  using AuthCallback = UniqueFunction<void(Result<CallerRef>)>;
   // How often the credentials of an open connection are checked again, because the user may have
   // been changed or deleted. A recheck passes no peer, since it is not password guessing.
   static constexpr Duration kRecheckInterval = Duration::seconds(1);
@@ -42,7 +42,7 @@ class Authenticator {
   // invalid. A token is checked synchronously. A password that was not seen before is checked on
   // another thread. `peer` is the client's "address:port", for the audit log.
   virtual void authenticate(const Credentials& credentials, std::string_view peer,
-                            Admitted done) = 0;
+                            AuthCallback done) = 0;
   // Returns the name of the keyspace that a Redis connection uses after login, or "" for the
   // default keyspace. REQUIRES: authenticate() has just produced this Caller from these
   // Credentials.

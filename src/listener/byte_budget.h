@@ -74,6 +74,6 @@ class ByteReservation {
 };
 
 // A client that has read nothing for this long is disconnected if other clients need the memory.
-inline constexpr Duration kStuckTime = Duration::seconds(1);
+inline constexpr Duration kSlowReaderTimeout = Duration::seconds(1);
 
 }  // namespace quorate::listener

@@ -108,7 +108,7 @@ namespace {
 
 // A connection lets other connections run after this many requests, or earlier if its responses are
 // large.
-constexpr int kRequestsAtOnce = 32;
+constexpr int kRequestBurstMax = 32;
 // Most clients read the error for an oversized request only after they have sent all of it.
 constexpr size_t kLingerBytesMax = 512 * 1024 * 1024;
 // The timeout restarts each time that this many more bytes have arrived. So an upload over a slow
@@ -198,7 +198,7 @@ void Connection::process_requests() {
     return;
   }
   bool made_room = false;
-  int left = kRequestsAtOnce;
+  int left = kRequestBurstMax;
   const size_t output_max = output_bytes() + connection_set_->limits().answer_bytes_max;
   do {
     processing_ = true;
@@ -410,7 +410,7 @@ bool Connection::has_delivered(uint64_t bytes) {
 
 bool Connection::is_stuck(Instant now) const {
   return writing_ && output_memory_bytes() > ByteBudget::kFreeBytes &&
-         write_deadline_ - connection_set_->limits().write_timeout + kStuckTime <= now;
+         write_deadline_ - connection_set_->limits().write_timeout + kSlowReaderTimeout <= now;
 }
 
 void Connection::notify_progress() {

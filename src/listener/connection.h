@@ -13,7 +13,7 @@
 //   output   responses in request order; one write sends those of one event-loop iteration
 //
 // If a client does not read its responses, the server stops reading its requests (backpressure). A
-// client that sends many requests at once yields to others after kRequestsAtOnce of them.
+// client that sends many requests at once yields to others after kRequestBurstMax of them.
 #pragma once
 
 #include <boost/asio/buffer.hpp>

@@ -13,9 +13,9 @@ namespace {
 
 // The maximum number of queued connections that one call of run_queue() serves. A connection waits
 // in the queue if its client has sent more requests than may be started at once.
-constexpr size_t kTurnsAtOnce = 8;
+constexpr size_t kConnectionsPerRun = 8;
 // A busy connection is not replaced before it has had this long for its request.
-constexpr Duration kReplaceableAge = Duration::seconds(5);
+constexpr Duration kEvictionAgeMin = Duration::seconds(5);
 
 // Returns how often each connection is checked for timeouts: every quarter of the shortest timeout,
 // and at least once a second. A timeout is late by at most this interval.
@@ -107,7 +107,7 @@ Connection* ConnectionSet::find_replaceable() const {
   if (idle != end) {
     return idle->second.get();
   }
-  if (oldest != end && now() - oldest->second->connected_at() >= kReplaceableAge) {
+  if (oldest != end && now() - oldest->second->connected_at() >= kEvictionAgeMin) {
     return oldest->second.get();
   }
   return nullptr;
@@ -239,7 +239,7 @@ void ConnectionSet::post_queue() {
 // handles timers and Raft messages between handlers, so a long handler would delay those.
 void ConnectionSet::run_queue() {
   run_queue_posted_ = false;
-  for (size_t left = std::min(run_queue_.size(), kTurnsAtOnce); left > 0; --left) {
+  for (size_t left = std::min(run_queue_.size(), kConnectionsPerRun); left > 0; --left) {
     const std::shared_ptr<Connection> connection = std::move(run_queue_.front());
     run_queue_.pop_front();
     connection->on_turn();

@@ -40,7 +40,7 @@ class TimeoutSweep {
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> next(const Connections& connections) {
     std::vector<std::shared_ptr<Connection>> batch;
     auto at = in_round_ ? connections.upper_bound(last_) : connections.begin();
-    for (; at != connections.end() && batch.size() < limits::kConnectionsSweptAtOnce; ++at) {
+    for (; at != connections.end() && batch.size() < limits::kConnectionsPerSweep; ++at) {
       batch.push_back(at->second);
       last_ = at->first;
     }
@@ -52,7 +52,7 @@ class TimeoutSweep {
   // once per `interval`.
   [[nodiscard]] static Duration sweep_delay(Duration interval, size_t connections) {
     const size_t sweeps =
-        (connections + limits::kConnectionsSweptAtOnce - 1) / limits::kConnectionsSweptAtOnce;
+        (connections + limits::kConnectionsPerSweep - 1) / limits::kConnectionsPerSweep;
     return interval / static_cast<int64_t>(std::max<size_t>(sweeps, 1));
   }
 
@@ -81,7 +81,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   };
   // A function that schedules a callback for the end of the current iteration of the event loop,
   // before the loop blocks.
-  using AtEndOfTurn = UniqueFunction<void(UniqueFunction<void()>)>;
+  using EndOfTurnScheduler = UniqueFunction<void(UniqueFunction<void()>)>;
 
   // The loop and the clock must outlive this object.
   ConnectionSet(EventLoop loop, const env::Clock& clock, const Limits& limits);
@@ -91,7 +91,9 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   void start_sweeping();
   // Lets responses that complete asynchronously be sent at the end of the same iteration of the
   // event loop. Without this call, they are sent in the next iteration.
-  void set_end_of_turn(AtEndOfTurn at_end_of_turn) { at_end_of_turn_ = std::move(at_end_of_turn); }
+  void set_end_of_turn(EndOfTurnScheduler at_end_of_turn) {
+    at_end_of_turn_ = std::move(at_end_of_turn);
+  }
   // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
   void accept(std::unique_ptr<Stream> stream, uint16_t port);
@@ -166,7 +168,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   uint64_t accepted_ = 0;
   uint64_t refused_ = 0;
 
-  AtEndOfTurn at_end_of_turn_;
+  EndOfTurnScheduler at_end_of_turn_;
   std::vector<std::shared_ptr<Connection>> woken_;
   std::vector<std::shared_ptr<Connection>> running_;  // the batch in run_woken(); reuses its memory
   Instant woken_at_;

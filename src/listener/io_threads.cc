@@ -109,8 +109,8 @@ struct IoThreads::Worker {
   size_t streams = 0;              // belongs to the loop's thread
   // A client has up to two operations in a batch. The loop takes completions at the same pace as
   // it does from a poller of its own.
-  Mailbox operations{loop, context, 2 * Poller::kClientsAtOnce};
-  Mailbox completions{context, loop, Poller::kClientsAtOnce};
+  Mailbox operations{loop, context, 2 * Poller::kClientsPerHandler};
+  Mailbox completions{context, loop, Poller::kClientsPerHandler};
   Mailbox upload_completions{context, loop, 1};
   std::thread thread;
 };

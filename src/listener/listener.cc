@@ -153,11 +153,11 @@ struct Listener::State : std::enable_shared_from_this<State> {
   // A busy loop runs on_accept() only every few milliseconds. With one connection each time, a
   // health check would wait for seconds behind a burst of new connections.
   void accept_batch(tcp::socket first) {
-    constexpr int kAcceptsAtOnce = 32;
+    constexpr int kAcceptBatchMax = 32;
     start_stream(std::move(first));
     IoError failure;
     acceptor.non_blocking(true, failure);
-    for (int count = 1; count < kAcceptsAtOnce && !failure; ++count) {
+    for (int count = 1; count < kAcceptBatchMax && !failure; ++count) {
       if (tcp::socket next = acceptor.accept(failure); !failure) {
         start_stream(std::move(next));
       }

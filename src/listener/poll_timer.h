@@ -16,11 +16,11 @@ class PollTimer {
  public:
   // With kYielding, the timer pauses after each poll, to leave time for other work. Watches need
   // that, because each log entry of a busy group may wake thousands of them.
-  enum class PollMode : uint8_t { kPrompt, kYielding };
+  enum class PollMode : uint8_t { kImmediatePoll, kYielding };
 
   // The arguments must outlive this object.
   PollTimer(verb::Polled& polled, const env::Clock& clock, env::Timer& timer,
-            PollMode mode = PollMode::kPrompt)
+            PollMode mode = PollMode::kImmediatePoll)
       : polled_(polled), clock_(clock), timer_(timer), mode_(mode) {
     polled_.on_wait([this] { arm(); });
   }

@@ -92,7 +92,7 @@ void Poller::poll_events() {
 }
 
 void Poller::dispatch_events() {
-  const size_t end = std::min(next_event_ + kClientsAtOnce, events_count_);
+  const size_t end = std::min(next_event_ + kClientsPerHandler, events_count_);
   while (next_event_ < end) {
     const epoll_event& event = events_[next_event_++];
     // A callback for an earlier event may have closed this event's connection.
@@ -155,7 +155,7 @@ void Poller::run(std::unique_ptr<DeferredCallbacks> batch) {
   if (batch_ == batch.get()) {
     batch_ = nullptr;  // completions that are added from now on go into the next batch
   }
-  size_t left = kClientsAtOnce;
+  size_t left = kClientsPerHandler;
   for (; batch->next_completion < batch->completions.size() && left > 0; --left) {
     Completion& each = batch->completions[batch->next_completion++];
     each.done(each.error, each.size);

@@ -62,7 +62,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   static constexpr Token kNone = UINT64_MAX;
   // One handler of the event loop serves this many clients, and then lets other handlers run.
-  static constexpr size_t kClientsAtOnce = 32;
+  static constexpr size_t kClientsPerHandler = 32;
 
  private:
   // The maximum number of events per epoll_wait(). The next call returns the remaining ones.

@@ -16,7 +16,7 @@ using asio::ip::tcp;
 
 // A write yields after one full TLS record, because a single callback of the loop may start the
 // writes to thousands of subscribers.
-constexpr size_t kEncryptedBytesAtOnce = 16 * 1024;
+constexpr size_t kTlsBytesPerYield = 16 * 1024;
 
 std::string peer_of(const tcp::socket& socket) {
   IoError error;
@@ -195,7 +195,7 @@ size_t SocketStream::try_write(asio::const_buffer bytes) {
 void SocketStream::send() {
   const size_t written_before = written_;
   while (!write_result_.has_value()) {
-    if (is_encrypted_ && written_ - written_before >= kEncryptedBytesAtOnce) {
+    if (is_encrypted_ && written_ - written_before >= kTlsBytesPerYield) {
       return schedule_call();
     }
     const Socket::Transfer sent = socket_->send(std::span(write_buffers_).subspan(next_buffer_));

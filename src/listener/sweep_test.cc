@@ -8,7 +8,7 @@
 namespace quorate::listener {
 namespace {
 
-constexpr size_t kFew = limits::kConnectionsSweptAtOnce;
+constexpr size_t kFew = limits::kConnectionsPerSweep;
 
 using Numbers = TimeoutSweep<uint64_t, uint64_t>;
 

@@ -20,7 +20,7 @@ constexpr TimeShare kPasswordShare(10, Duration::millis(400));
 // within the share, and limits how long the budget must remember them.
 constexpr Duration kPasswordBlockMax = Duration::seconds(120);
 // No further step begins after this time in one turn of the loop.
-constexpr Duration kSlice = Duration::millis(2);
+constexpr Duration kTimeSlice = Duration::millis(2);
 
 // With a timeout of 10 s, this price allows a port 84 MiB, and an address 30 MiB.
 constexpr Duration kCostPerByte = Duration::nanos(16);
@@ -34,7 +34,7 @@ constexpr int64_t kPasswordTimeoutFactor = 6;
 constexpr Duration kLoginCostMax = Duration::millis(20);
 // Logins in progress may run this far ahead of their address's share. Otherwise new handshakes
 // would use up the share, and delay the very steps that earn the refunds.
-constexpr Duration kLoginHeadStart = Duration::seconds(2);
+constexpr Duration kLoginOverdraftMax = Duration::seconds(2);
 // If a connection has waited for longer than this, the newest one is served first (adaptive LIFO).
 // The oldest clients are about to give up. Their handshakes would earn no refund, and their retries
 // would keep the address throttled for ever.
@@ -201,7 +201,7 @@ Ticket* Budget::Source::next_ticket(Instant now) const {
   if (!cheap_tickets.empty()) {
     return cheap_tickets.front();
   }
-  if (!costly_tickets.empty() && share.available_at() + kLoginHeadStart <= now) {
+  if (!costly_tickets.empty() && share.available_at() + kLoginOverdraftMax <= now) {
     return costly_tickets.front();
   }
   const auto oldest = tickets.lower_bound({Stage::kWaiting, 0});
@@ -222,7 +222,7 @@ void Budget::reschedule(Source& source) {
     source.scheduled.reset();
   }
   if (const Instant now = clock_.now(); source.next_ticket(now) != nullptr) {
-    const Duration head_start = source.cheap_tickets.empty() ? Duration() : kLoginHeadStart;
+    const Duration head_start = source.cheap_tickets.empty() ? Duration() : kLoginOverdraftMax;
     source.scheduled = schedule_.emplace(
         std::max({now, source.share.available_at() - head_start, source.blocked_until}), &source);
   }
@@ -247,7 +247,7 @@ void Budget::arm_timer() {
 }
 
 void Budget::run_slice() {
-  const Instant end = clock_.now() + kSlice;
+  const Instant end = clock_.now() + kTimeSlice;
   for (Instant now = clock_.now(); now < end && next_step_at() <= now; now = clock_.now()) {
     run_steps(*schedule_.begin()->second);
   }

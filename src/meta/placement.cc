@@ -47,8 +47,8 @@ class NodePairCounts {
 template <class Joined, class Target>
 [[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
                                                 const Joined& is_adjacent, const Target& target) {
-  constexpr size_t kUnseen = static_cast<size_t>(-1);
-  std::vector<size_t> predecessor(nodes, kUnseen);
+  constexpr size_t kUnvisited = static_cast<size_t>(-1);
+  std::vector<size_t> predecessor(nodes, kUnvisited);
   std::vector<size_t> queue = sources;
   for (const size_t source : sources) {
     predecessor[source] = source;
@@ -63,7 +63,7 @@ template <class Joined, class Target>
       return {path.rbegin(), path.rend()};
     }
     for (size_t other = 0; other < nodes; ++other) {
-      if (predecessor[other] == kUnseen && is_adjacent(node, other)) {
+      if (predecessor[other] == kUnvisited && is_adjacent(node, other)) {
         predecessor[other] = node;
         queue.push_back(other);
       }

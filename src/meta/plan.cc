@@ -38,11 +38,11 @@ class ReconcilePlanner {
     }
     if (missing_.empty() && leaving_.empty()) {
       return plan_leader_transfer(awaits_learner() ? StepReason::kTargetDown
-                                                   : StepReason::kAsWanted);
+                                                   : StepReason::kConverged);
     }
     if (contains(leaving_, view_.self)) {
       if (const NodeId transferee = find_transferee(); !transferee.none()) {
-        return {StepKind::kTransfer, {}, transferee, StepReason::kHandOver};
+        return {StepKind::kTransfer, {}, transferee, StepReason::kLeaderRemoval};
       }
     }
     return plan_voter_change();
@@ -111,7 +111,7 @@ class ReconcilePlanner {
       }
     }
     if (step.changes.empty()) {
-      return wait_step(StepReason::kAsWanted);
+      return wait_step(StepReason::kConverged);
     }
     return step;
   }
@@ -139,7 +139,7 @@ class ReconcilePlanner {
 
   [[nodiscard]] ReconcileStep plan_voter_change() const {
     std::vector<NodeId> to_promote;
-    StepReason wait_reason = StepReason::kAsWanted;
+    StepReason wait_reason = StepReason::kConverged;
     for (const NodeId replica : missing_) {
       if (is_learner(replica) && caught_up(replica)) {
         to_promote.push_back(replica);
@@ -147,7 +147,7 @@ class ReconcilePlanner {
         return plan_leader_transfer(
             StepReason::kCatchingUp);  // wait for it, so that all are promoted in one change
       } else {
-        wait_reason = is_live(replica) ? StepReason::kNoTurn : StepReason::kTargetDown;
+        wait_reason = is_live(replica) ? StepReason::kMoveThrottled : StepReason::kTargetDown;
       }
     }
     const std::vector<NodeId> to_remove = choose_voters_to_remove(to_promote.size());
@@ -157,10 +157,10 @@ class ReconcilePlanner {
         limits::kReplicasMax - (view_.config.voters.size() - to_remove.size());
     to_promote.resize(std::min(to_promote.size(), free_slots));
     if (to_promote.empty() && to_remove.empty()) {
-      if (wait_reason != StepReason::kAsWanted) {
+      if (wait_reason != StepReason::kConverged) {
         return plan_leader_transfer(wait_reason);
       }
-      return wait_step(StepReason::kNobodyToLead);
+      return wait_step(StepReason::kNoSuccessor);
     }
     std::vector<NodeId> new_voters = view_.config.voters;
     ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kSwap};
@@ -261,16 +261,16 @@ ReconcileStep next_step(const Group& group, const LeaderView& view) {
 
 std::string_view name_of(StepReason reason) {
   switch (reason) {
-    case StepReason::kAsWanted: return "as_wanted";
+    case StepReason::kConverged: return "as_wanted";
     case StepReason::kChanging: return "changing";
-    case StepReason::kNoTurn: return "no_turn";
+    case StepReason::kMoveThrottled: return "no_turn";
     case StepReason::kTargetDown: return "target_down";
     case StepReason::kCatchingUp: return "catching_up";
     case StepReason::kNoQuorum: return "no_quorum";
-    case StepReason::kNobodyToLead: return "nobody_to_lead";
+    case StepReason::kNoSuccessor: return "nobody_to_lead";
     case StepReason::kLearners: return "learners";
     case StepReason::kSwap: return "swap";
-    case StepReason::kHandOver: return "hand_over";
+    case StepReason::kLeaderRemoval: return "hand_over";
     case StepReason::kBalance: return "balance";
   }
   return "";

@@ -57,24 +57,24 @@ struct MemberChange {
 enum class StepKind : uint8_t { kNone, kChange, kTransfer };
 
 enum class StepReason : uint8_t {
-  kAsWanted,      // nothing to do
-  kChanging,      // a change is in progress
-  kNoTurn,        // other groups move their replicas first; see groups_allowed_to_move()
-  kTargetDown,    // a node to be added does not respond
-  kCatchingUp,    // a learner has not caught up yet
-  kNoQuorum,      // a change now could leave the group without a majority
-  kNobodyToLead,  // the leader is to be removed, but no successor is ready
-  kLearners,      // add or remove learners
-  kSwap,          // add and remove voters
-  kHandOver,      // transfer leadership, because the leader is to be removed
-  kBalance,       // transfer leadership to the preferred node
+  kConverged,      // nothing to do
+  kChanging,       // a change is in progress
+  kMoveThrottled,  // other groups move their replicas first; see groups_allowed_to_move()
+  kTargetDown,     // a node to be added does not respond
+  kCatchingUp,     // a learner has not caught up yet
+  kNoQuorum,       // a change now could leave the group without a majority
+  kNoSuccessor,    // the leader is to be removed, but no successor is ready
+  kLearners,       // add or remove learners
+  kSwap,           // add and remove voters
+  kLeaderRemoval,  // transfer leadership, because the leader is to be removed
+  kBalance,        // transfer leadership to the preferred node
 };
 
 struct ReconcileStep {
   StepKind kind = StepKind::kNone;
   std::vector<MemberChange> changes;
   NodeId target;
-  StepReason reason = StepReason::kAsWanted;
+  StepReason reason = StepReason::kConverged;
 };
 
 [[nodiscard]] ReconcileStep next_step(const Group& group, const LeaderView& view);

@@ -259,7 +259,8 @@ TEST(plan, the_next_membership_change_is_safe_in_every_state_of_four_nodes) {
       // If all peers have caught up, there must be a next step until the group has converged.
       const bool well = std::all_of(made.view.peers.begin(), made.view.peers.end(),
                                     [](const PeerState& peer) { return peer.caught_up; });
-      stuck += well && step.kind == StepKind::kNone && step.reason != StepReason::kAsWanted ? 1 : 0;
+      stuck +=
+          well && step.kind == StepKind::kNone && step.reason != StepReason::kConverged ? 1 : 0;
     }
   }
   EXPECT_GT(changes, 10'000);

@@ -326,9 +326,9 @@ void State::import_missing_from(const State& restored, bool only_users) {
   // leaders' clocks differ. A data group may thus contain keys of an object (such as a keyspace)
   // that the restored meta group does not know yet. Skip some object ids, so that no new object
   // reuses that object's id and inherits its keys.
-  constexpr uint64_t kIdsSkipped = 100;
+  constexpr uint64_t kRestoreIdGap = 100;
   if (!only_users) {
-    object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kIdsSkipped);
+    object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kRestoreIdGap);
   }
   topology_.bump_generation();
 }

@@ -333,10 +333,10 @@ bool Node::is_skewed_with(HeartbeatReport::TimestampSkew own_skew) const {
 void Node::check_clock_skew() {
   // detect_timestamp_skew() visits every group, and there may be thousands. So as long as it finds
   // no problem (kCurrent), it runs only at this interval, not with every heartbeat.
-  constexpr Duration kJudgeInterval = Duration::millis(500);
+  constexpr Duration kSkewCheckInterval = Duration::millis(500);
   HeartbeatReport::TimestampSkew& own_skew = peers_.own_report().timestamp_skew;
   if (own_skew != HeartbeatReport::TimestampSkew::kCurrent || context_.now >= skew_check_at_) {
-    skew_check_at_ = context_.now + kJudgeInterval;
+    skew_check_at_ = context_.now + kSkewCheckInterval;
     own_skew = detect_timestamp_skew();
   }
   if (own_skew != HeartbeatReport::TimestampSkew::kUnknown) {
@@ -400,11 +400,11 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
   const Buffer frame = Buffer::copy(bytes);
   rpc::FrameReader reader(frame);
   // Decode in bounded chunks, because a frame may contain millions of empty items.
-  constexpr size_t kItemsAtOnce = 256;
+  constexpr size_t kDecodeBatchItems = 256;
   std::vector<rpc::FrameItem> items = std::exchange(items_, {});
   do {
     items.clear();
-    for (rpc::FrameItem item; items.size() < kItemsAtOnce && reader.next(item);) {
+    for (rpc::FrameItem item; items.size() < kDecodeBatchItems && reader.next(item);) {
       items.push_back(std::move(item));
     }
     const bool is_crowded = scheduler_.is_crowded(items.size());
@@ -417,7 +417,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
             true);  // process these groups now, while they are still in the CPU caches
       }
     }
-  } while (items.size() == kItemsAtOnce);
+  } while (items.size() == kDecodeBatchItems);
   items.clear();
   items_ = std::move(items);
   if (!reader.ok()) {

@@ -12,15 +12,16 @@ namespace {
 
 // The timeout of a command to the meta group. After a timeout, the next comparison of the actual
 // and the wanted placement (a reconcile pass) resends the command if necessary.
-constexpr Duration kSayTimeout = Duration::seconds(2);
+constexpr Duration kMetaCommandTimeout = Duration::seconds(2);
 
 // A reconcile pass compares the actual placement with the wanted one. Such passes may use at most
-// 1/kReconcileShare of the event loop's time, even after expedite() has made them more frequent.
-constexpr int kReconcileShare = 10;
+// 1/kReconcileTimeDivisor of the event loop's time, even after expedite() has made them more
+// frequent.
+constexpr int kReconcileTimeDivisor = 10;
 
-// Leader balancing transfers at most 1/kBalanceShare of all groups at a time (but at least one
+// Leader balancing transfers at most 1/kGroupsPerTransfer of all groups at a time (but at least one
 // group), because a transfer makes a group briefly unavailable.
-constexpr size_t kBalanceShare = 128;
+constexpr size_t kGroupsPerTransfer = 128;
 
 bool is_config_committed(const raft::Node& raft) {
   return !raft.config().joint() && raft.config_index() <= raft.commit();
@@ -113,7 +114,7 @@ void PlacementDriver::arm_timer() {
   const Instant now = clock_.now();
   Duration pause;
   if (now < expedited_until_) {
-    pause = std::clamp(last_reconcile_time_ * kReconcileShare, options_.expedited_interval,
+    pause = std::clamp(last_reconcile_time_ * kReconcileTimeDivisor, options_.expedited_interval,
                        options_.reconcile_interval);
   } else {
     pause = options_.reconcile_interval;
@@ -338,7 +339,7 @@ std::vector<NodeId> PlacementDriver::replica_nodes(GroupId id) const {
 
 bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balance) {
   Group& group = *node_.group(desired.id);
-  LedGroup& led_group = led_groups_[desired.id];
+  LeaderGroupState& led_group = led_groups_[desired.id];
   if (led_group.term != group.raft().term()) {
     led_group = {group.raft().term(), now_, Index(), Instant(), now_ + options_.balance_after};
   }
@@ -359,7 +360,7 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
   }
   execute_step(step, group, led_group);
   const bool is_reported = reports_.empty() || reports_.back().group != desired.id;
-  if (was_seen && step.reason == meta::StepReason::kAsWanted && is_reported) {
+  if (was_seen && step.reason == meta::StepReason::kConverged && is_reported) {
     unreconciled_.erase(desired.id);
   }
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::StepReason::kBalance;
@@ -372,7 +373,7 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
     return;
   }
   next_balance_ = now_ + options_.balance_interval;
-  const size_t moves_max = std::max<size_t>(1, map.groups.size() / kBalanceShare);
+  const size_t moves_max = std::max<size_t>(1, map.groups.size() / kGroupsPerTransfer);
   if (moves_max > 1 && node_.replicas().leaderless().size() > moves_max) {
     return;  // many groups are electing leaders; transfers would slow them down
   }
@@ -409,7 +410,8 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
 }
 
 meta::LeaderView PlacementDriver::leader_view(const meta::Group& desired, const Group& group,
-                                              const LedGroup& led_group, bool may_balance) const {
+                                              const LeaderGroupState& led_group,
+                                              bool may_balance) const {
   const raft::Node& raft = group.raft();
   meta::LeaderView view;
   view.self = node_.id();
@@ -442,7 +444,7 @@ meta::LeaderView PlacementDriver::leader_view(const meta::Group& desired, const 
 }
 
 void PlacementDriver::execute_step(const meta::ReconcileStep& step, Group& group,
-                                   LedGroup& led_group) {
+                                   LeaderGroupState& led_group) {
   switch (step.kind) {
     case meta::StepKind::kNone: return;
     case meta::StepKind::kChange:
@@ -630,7 +632,7 @@ void PlacementDriver::propose_at_level(const meta::Command& command, uint8_t lev
        .service = state::ServiceId::kMeta,
        .session = {},
        .body = body,
-       .timeout = kSayTimeout,
+       .timeout = kMetaCommandTimeout,
        .level = level,
        .is_internal = is_internal},
       lifetime_.guard([done = std::move(done)](const Status& status, std::string_view answer,

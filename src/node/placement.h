@@ -108,7 +108,7 @@ class PlacementDriver {
   }
 
  private:
-  struct LedGroup {
+  struct LeaderGroupState {
     Term term;
     Instant since;
     Index sampled_last_index;  // the leader's last index at an earlier pass; see leader_view()
@@ -132,8 +132,9 @@ class PlacementDriver {
   bool reconcile_group(const meta::Group& desired, bool may_balance);
   void balance_leaders(const meta::ClusterMap& map);
   [[nodiscard]] meta::LeaderView leader_view(const meta::Group& desired, const Group& group,
-                                             const LedGroup& led_group, bool may_balance) const;
-  void execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led_group);
+                                             const LeaderGroupState& led_group,
+                                             bool may_balance) const;
+  void execute_step(const meta::ReconcileStep& step, Group& group, LeaderGroupState& led_group);
   void queue_report(const meta::Group& desired, const Group& group);
   void send_reports();
   void bootstrap_cluster();
@@ -170,7 +171,7 @@ class PlacementDriver {
   std::set<GroupId> unbalanced_;  // groups led here whose preferred leader is another node
   GroupId balance_cursor_;        // the next balance_leaders() continues after this group
   std::set<NodeId> nodes_awaiting_replicas_;  // nodes that still wait for replicas
-  std::map<GroupId, LedGroup> led_groups_;
+  std::map<GroupId, LeaderGroupState> led_groups_;
   std::map<GroupId, Instant> removable_since_;  // replicas that may be destroyed, and since when
   std::map<NodeId, NodeLiveness> liveness_;
   Instant next_balance_;

@@ -18,14 +18,14 @@ namespace {
 
 // A removed file of at least this size is freed gradually. Freeing a smaller one at once takes only
 // a fifth of a millisecond.
-constexpr uint64_t kLargeBytes = 512 * 1024;
+constexpr uint64_t kGradualFreeBytesMin = 512 * 1024;
 // A large removed file is truncated in pieces of this size. With the mount option `discard`,
 // freeing blocks stalls the device: for 30 ms if a snapshot of 150 MB is freed at once, but only
 // for 0.25 ms per piece.
-constexpr uint64_t kLeavingPieceBytes = 512 * 1024;
+constexpr uint64_t kTruncateStepBytes = 512 * 1024;
 // A large removed file is truncated piece by piece, with this pause in between. The pause leaves
 // time for other I/O, but space is still freed faster than new data is written.
-constexpr Duration kLeavingPause = Duration::millis(2);
+constexpr Duration kTruncateInterval = Duration::millis(2);
 
 constexpr char kLockName[] = "lock";
 
@@ -86,7 +86,7 @@ int flags_of(env::OpenMode mode) {
 int open_if_large(int root, const std::string& path) {
   struct stat found {};
   if (::fstatat(root, path.c_str(), &found, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(found.st_mode) ||
-      static_cast<uint64_t>(found.st_size) < kLargeBytes) {
+      static_cast<uint64_t>(found.st_size) < kGradualFreeBytesMin) {
     return -1;
   }
   return ::openat(root, path.c_str(), O_WRONLY | O_CLOEXEC | O_NOFOLLOW);
@@ -293,7 +293,7 @@ Status Disk::remove(const std::string& path) {
 void Disk::reclaim_space() {
   UnlinkedFile file = unlinked_files_.front();
   if (file.size != 0) {
-    file.size = (file.size - 1) / kLeavingPieceBytes * kLeavingPieceBytes;
+    file.size = (file.size - 1) / kTruncateStepBytes * kTruncateStepBytes;
   }
   if (file.size == 0) {
     unlinked_files_.pop_front();
@@ -316,7 +316,7 @@ void Disk::reclaim_space() {
         is_reclaiming_ = !unlinked_files_.empty();
         if (is_reclaiming_) {
           reclaim_timer_ =
-              loop_.start(loop_.clock().now() + kLeavingPause, [this] { reclaim_space(); });
+              loop_.start(loop_.clock().now() + kTruncateInterval, [this] { reclaim_space(); });
         }
       });
 }

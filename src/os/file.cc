@@ -49,10 +49,10 @@ Code errno_to_code(int error) {
 }
 
 constexpr uint64_t kBlock = env::File::kBlockBytes;
-constexpr uint64_t kCapacityFirst = 64 * 1024;
+constexpr uint64_t kInitialCapacityBytes = 64 * 1024;
 // The chunk size for background writes (write_background()). It is small, because a write to the
 // Raft log may have to wait until the device has finished the current chunk.
-constexpr size_t kAsideBytes = 128 * 1024;
+constexpr size_t kBackgroundChunkBytes = 128 * 1024;
 
 // The zeros that preallocation writes. This array is never modified, so it uses no physical memory.
 alignas(env::File::kBlockBytes) char zeros[env::File::kZeroBytesMax];
@@ -67,7 +67,7 @@ Status sync_file(const FileState& file) {
 // Writes whole blocks from aligned memory with direct I/O. A buffered write costs five times as
 // much CPU, and its sync delays other syncs.
 Status write_direct(FileState& file, uint64_t offset, std::string_view blocks) {
-  if (file.direct_fd == FileState::kNotAsked) {
+  if (file.direct_fd == FileState::kNotOpenedYet) {
     // Reopen the same file with O_DIRECT. Going through /proc works even after a rename.
     const std::string self = "/proc/self/fd/" + std::to_string(file.descriptor);
     const int direct_fd = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
@@ -93,13 +93,14 @@ Status write_direct(FileState& file, uint64_t offset, std::string_view blocks) {
 // buffer. The data is written in small pieces, so that no single write occupies the disk for long.
 Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
   if (file.aligned_buffer == nullptr) {
-    file.aligned_buffer.reset(static_cast<char*>(std::aligned_alloc(kBlock, kAsideBytes)));
+    file.aligned_buffer.reset(
+        static_cast<char*>(std::aligned_alloc(kBlock, kBackgroundChunkBytes)));
   }
   if (file.aligned_buffer == nullptr) {
     return errno_status("write " + file.path, ENOMEM);
   }
   while (!blocks.empty()) {
-    const std::string_view piece = blocks.substr(0, kAsideBytes);
+    const std::string_view piece = blocks.substr(0, kBackgroundChunkBytes);
     std::copy(piece.begin(), piece.end(), file.aligned_buffer.get());
     RETURN_IF_ERROR(write_direct(file, offset, {file.aligned_buffer.get(), piece.size()}));
     offset += piece.size();
@@ -327,7 +328,7 @@ DirectIoWriter::~DirectIoWriter() { release(); }
 void DirectIoWriter::release() {
   if (descriptor_ >= 0) {
     ::close(descriptor_);
-    descriptor_ = kNotAsked;
+    descriptor_ = kNotOpenedYet;
   }
   buffer_.reset();
   capacity_ = size_ = 0;
@@ -340,7 +341,7 @@ void DirectIoWriter::disable() {
 }
 
 bool DirectIoWriter::open(int file) {
-  if (descriptor_ == kNotAsked) {
+  if (descriptor_ == kNotOpenedYet) {
     const std::string self = "/proc/self/fd/" + std::to_string(file);
     const int direct_fd = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
     if (direct_fd >= 0) {
@@ -356,7 +357,7 @@ bool DirectIoWriter::reserve_buffer(uint64_t bytes) {
   if (bytes <= capacity_) {
     return true;
   }
-  uint64_t capacity = std::max(capacity_, kCapacityFirst);
+  uint64_t capacity = std::max(capacity_, kInitialCapacityBytes);
   while (capacity < bytes) {
     capacity *= 2;
   }

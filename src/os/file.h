@@ -103,9 +103,9 @@ class DirectIoWriter {
   [[nodiscard]] bool reserve_buffer(uint64_t bytes);
   [[nodiscard]] bool load_head(int file, uint64_t block, uint64_t bytes);
 
-  static constexpr int kNotAsked = -1;
+  static constexpr int kNotOpenedYet = -1;
   static constexpr int kForbidden = -2;
-  int descriptor_ = kNotAsked;
+  int descriptor_ = kNotOpenedYet;
   Memory buffer_;
   uint64_t capacity_ = 0;
   uint64_t offset_ = 0;
@@ -149,9 +149,9 @@ struct FileState {
   const std::string path;
   // The O_DIRECT descriptor and the aligned buffer for write_zeros() and write_background(). Only
   // the background thread (BackgroundThread) uses them.
-  int direct_fd = kNotAsked;
+  int direct_fd = kNotOpenedYet;
   std::unique_ptr<char, void (*)(void*)> aligned_buffer{nullptr, std::free};
-  static constexpr int kNotAsked = -1;
+  static constexpr int kNotOpenedYet = -1;
   static constexpr int kNone = -2;  // direct I/O is not available for this file
   std::vector<QueuedWrite> queued;
   std::vector<QueuedWrite> running;

@@ -24,24 +24,26 @@ class InlineSyncPolicy {
   static constexpr size_t kSmallBytesMax = 32 * 1024;
   // The longest sync that counts as fast. In this time, the event loop could handle a few hundred
   // requests.
-  static constexpr Duration kFastMax = Duration::micros(400);
-  // The disk has a score that rises with each fast sync (see kProofs). A sync that takes at least
-  // this long is a stall, and resets the score. Normal queueing behind other syncs takes less.
+  static constexpr Duration kFastSyncTimeMax = Duration::micros(400);
+  // The disk has a score that rises with each fast sync (see kInlineScoreMin). A sync that takes at
+  // least this long is a stall, and resets the score. Normal queueing behind other syncs takes
+  // less.
   static constexpr Duration kStallMin = Duration::millis(2);
   // A sync may block the loop only if the disk's score is at least this. Each fast sync adds one
   // point, so this many fast syncs are needed after startup and after a stall.
-  static constexpr int kProofs = 32;
-  // The upper limit of the disk's score (see kProofs), so that a long series of fast syncs cannot
-  // outweigh recent slow ones.
-  static constexpr int kProofsMax = 64;
-  // A sync that takes longer than kFastMax subtracts this many points from the disk's score.
-  static constexpr int kProofsPerSlow = 8;
+  static constexpr int kInlineScoreMin = 32;
+  // The upper limit of the disk's score (see kInlineScoreMin), so that a long series of fast syncs
+  // cannot outweigh recent slow ones.
+  static constexpr int kDiskScoreMax = 64;
+  // A sync that takes longer than kFastSyncTimeMax subtracts this many points from the disk's
+  // score.
+  static constexpr int kSlowSyncPenalty = 8;
 
   [[nodiscard]] static constexpr bool is_small_batch(size_t batch_bytes) {
     return batch_bytes <= kSmallBytesMax;
   }
   [[nodiscard]] bool may_block(size_t batch_bytes) const {
-    return score_ >= kProofs && is_small_batch(batch_bytes);
+    return score_ >= kInlineScoreMin && is_small_batch(batch_bytes);
   }
   // Updates the disk's score with the sync time of a small batch. Large batches must not be
   // reported, because they are slow even on a fast disk.
@@ -49,7 +51,8 @@ class InlineSyncPolicy {
     if (duration >= kStallMin) {
       score_ = 0;
     } else {
-      score_ = std::clamp(score_ + (duration > kFastMax ? -kProofsPerSlow : 1), 0, kProofsMax);
+      score_ = std::clamp(score_ + (duration > kFastSyncTimeMax ? -kSlowSyncPenalty : 1), 0,
+                          kDiskScoreMax);
     }
   }
 

@@ -8,9 +8,9 @@ namespace {
 
 TEST(SyncPace, the_event_loop_syncs_inline_only_for_small_writes_on_a_fast_disk) {
   InlineSyncPolicy pace;
-  const Duration fast = InlineSyncPolicy::kFastMax;
+  const Duration fast = InlineSyncPolicy::kFastSyncTimeMax;
   const Duration slow = fast + Duration::nanos(1);
-  for (int i = 0; i < InlineSyncPolicy::kProofs; ++i) {
+  for (int i = 0; i < InlineSyncPolicy::kInlineScoreMin; ++i) {
     EXPECT_FALSE(pace.may_block(1)) << "not known well enough after " << i;
     pace.record_sync_time(fast);
   }
@@ -22,14 +22,14 @@ TEST(SyncPace, the_event_loop_syncs_inline_only_for_small_writes_on_a_fast_disk)
 
 TEST(SyncPace, inline_syncs_tolerate_rare_slow_syncs_but_stop_after_a_disk_stall) {
   InlineSyncPolicy pace;
-  const Duration fast = InlineSyncPolicy::kFastMax;
+  const Duration fast = InlineSyncPolicy::kFastSyncTimeMax;
   const Duration slow = fast + Duration::nanos(1);
   for (int i = 0; i < 500; ++i) {
     pace.record_sync_time(i > 100 && i % 16 == 0 ? slow : fast);
-    EXPECT_TRUE(i < InlineSyncPolicy::kProofs || pace.may_block(1)) << i;
+    EXPECT_TRUE(i < InlineSyncPolicy::kInlineScoreMin || pace.may_block(1)) << i;
   }
   pace.record_sync_time(InlineSyncPolicy::kStallMin);
-  for (int i = 0; i < InlineSyncPolicy::kProofs; ++i) {
+  for (int i = 0; i < InlineSyncPolicy::kInlineScoreMin; ++i) {
     EXPECT_FALSE(pace.may_block(1)) << "a stall ends all trust; fast ones since: " << i;
     pace.record_sync_time(fast);
   }

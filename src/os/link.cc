@@ -148,7 +148,7 @@ void PeerLink::begin() {
   if (state_ == State::kClosed) {
     return;
   }
-  state_ = State::kGreeting;
+  state_ = State::kHandshaking;
   // The dialling node sends its identity first. The accepting node verifies it before replying.
   if (dialled_) {
     send_hello();
@@ -158,7 +158,7 @@ void PeerLink::begin() {
 
 void PeerLink::send_hello(const std::string& other) {
   Hello hello = options_.hello;
-  hello.duplicate_address = other.substr(0, kHelloOtherBytesMax);
+  hello.duplicate_address = other.substr(0, kHelloAddressBytesMax);
   queue(OutgoingFrame{{}, 0, Buffer::adopt(encode(hello))});
   flush();
 }
@@ -294,7 +294,8 @@ void PeerLink::queue(OutgoingFrame outgoing) {
     // message (hello) or before a frame that is partly sent.
     position = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const OutgoingFrame& other) {
       const bool is_partly_sent = &other == &outgoing_.front() && front_sent_bytes_ > 0;
-      return other.priority == SendPriority::kInTurn && other.header_bytes > 0 && !is_partly_sent;
+      return other.priority == SendPriority::kFifoOrder && other.header_bytes > 0 &&
+             !is_partly_sent;
     });
   }
   outgoing_.insert(position, std::move(outgoing));

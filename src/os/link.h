@@ -93,8 +93,8 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   void send_hello(const std::string& other = {});
   // With kFirst, a frame is queued ahead of all waiting frames, except earlier ones that were also
   // pushed with kFirst.
-  enum class SendPriority : uint8_t { kInTurn, kFirst };
-  void push(std::string frame, SendPriority priority = SendPriority::kInTurn);
+  enum class SendPriority : uint8_t { kFifoOrder, kFirst };
+  void push(std::string frame, SendPriority priority = SendPriority::kFifoOrder);
   // Writes the queued frames. Never invokes a LinkDelegate callback.
   void flush();
   // Called once per keepalive interval. Sends a keepalive if nothing else was sent, and ends the
@@ -114,12 +114,12 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   [[nodiscard]] bool is_certified_as(NodeId node);
 
  private:
-  enum class State : uint8_t { kConnecting, kGreeting, kUp, kClosed };
+  enum class State : uint8_t { kConnecting, kHandshaking, kUp, kClosed };
   struct OutgoingFrame {
     FrameHeader header;
     size_t header_bytes;  // 0 for the initial hello message, which has no frame header
     Buffer body;
-    SendPriority priority = SendPriority::kInTurn;
+    SendPriority priority = SendPriority::kFifoOrder;
     [[nodiscard]] size_t size() const { return header_bytes + body.size(); }
   };
   using Endpoints = std::vector<boost::asio::ip::tcp::endpoint>;

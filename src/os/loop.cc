@@ -26,11 +26,11 @@ namespace asio = boost::asio;
 // These constants limit how long one iteration of the loop reads input. Reading for too long delays
 // Raft, and followers start an election if their leader is silent for 150 ms. Reading too briefly
 // gives small batches, which are expensive with thousands of groups. As a compromise, client input
-// gets as much time as the rest of the previous iteration took, but at least kClientsMin. All input
-// together, including frames from peers, is limited to kTakeInMax.
+// gets as much time as the rest of the previous iteration took, but at least kClientInputTimeMin.
+// All input together, including frames from peers, is limited to kInputTimeMax.
 constexpr int kHandlersPerTurn = 512;
-constexpr Duration kClientsMin = Duration::millis(5);
-constexpr Duration kTakeInMax = Duration::millis(60);
+constexpr Duration kClientInputTimeMin = Duration::millis(5);
+constexpr Duration kInputTimeMax = Duration::millis(60);
 // The initial and maximum value of spin_score_, a score of how useful busy-polling has been. The
 // score rises by one when polling finds work, and falls by one when it does not.
 constexpr int kSpinScoreMax = 8;
@@ -40,9 +40,9 @@ constexpr uint32_t kSpinRetryWaits = 64;
 // If sched_yield() takes longer than this, the loop assumes that it shares its processor with a
 // CPU-bound thread, and that further yields would be just as slow. Normally a yield returns within
 // microseconds, after a kernel thread or another node has run briefly.
-constexpr Duration kShortYield = Duration::millis(1);
-// After a yield that took longer than kShortYield, the loop skips this many opportunities to yield
-// or busy-poll, because next to a CPU-bound thread each yield costs a whole time slice.
+constexpr Duration kSlowYieldThreshold = Duration::millis(1);
+// After a yield that took longer than kSlowYieldThreshold, the loop skips this many opportunities
+// to yield or busy-poll, because next to a CPU-bound thread each yield costs a whole time slice.
 constexpr uint32_t kYieldsToSkip = 1024;
 
 // Returns the flag that a thread must hold while it busy-polls. Only one thread per process may
@@ -144,8 +144,8 @@ void Loop::turn() {
 }
 
 void Loop::poll_input(Instant begin) {
-  input_deadline_ = begin + kTakeInMax;
-  client_deadline_ = begin + std::clamp(non_input_time_, kClientsMin, kTakeInMax);
+  input_deadline_ = begin + kInputTimeMax;
+  client_deadline_ = begin + std::clamp(non_input_time_, kClientInputTimeMin, kInputTimeMax);
   for (int i = 0; i < kHandlersPerTurn && reactor_->context.poll_one() > 0; ++i) {
     ++counters_.handlers;
     if (clock_.now() >= std::min(client_deadline_, input_deadline_)) {
@@ -210,13 +210,13 @@ void Loop::yield_if_asked() {
   (void)yield();
 }
 
-// Yields the processor to other threads. Returns false if the yield took kShortYield or longer.
-// After such a slow yield, an idle loop should sleep instead of yielding again: the scheduler gives
-// the processor back sooner to a thread that wakes from sleep.
+// Yields the processor to other threads. Returns false if the yield took kSlowYieldThreshold or
+// longer. After such a slow yield, an idle loop should sleep instead of yielding again: the
+// scheduler gives the processor back sooner to a thread that wakes from sleep.
 bool Loop::yield() {
   const Instant begin = clock_.now();
   run_unlocked(::sched_yield);
-  if (clock_.now() - begin < kShortYield) {
+  if (clock_.now() - begin < kSlowYieldThreshold) {
     return true;
   }
   yields_to_skip_ = kYieldsToSkip;

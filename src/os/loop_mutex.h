@@ -5,7 +5,8 @@
 // not even for the state that a const method changes, such as the access time of a key.
 //
 // Neither side can starve. The loop waits only for the thread that holds the mutex, because others
-// do not compete with the loop. Another thread gives up after kTryTime, and posts its work instead.
+// do not compete with the loop. Another thread gives up after kTryLockTimeout, and posts its work
+// instead.
 #pragma once
 
 #include <atomic>
@@ -32,13 +33,13 @@ class LoopMutex {
     const auto try_once = [this] {
       return !is_claimed_by_loop_.load(std::memory_order_relaxed) && mutex_.try_lock();
     };
-    return spin_until(try_once, kTryTime);
+    return spin_until(try_once, kTryLockTimeout);
   }
   void unlock() { mutex_.unlock(); }
 
  private:
   // This is about the cost of the alternative: two thread switches.
-  static constexpr std::chrono::microseconds kTryTime{20};
+  static constexpr std::chrono::microseconds kTryLockTimeout{20};
   // This covers a lookup. A thread that takes longer was probably preempted, perhaps by the loop.
   static constexpr std::chrono::microseconds kLoopSpinTime{3};
 

@@ -24,13 +24,13 @@ using boost::system::error_code;
 
 // The node with the higher number delays dialling, so that both nodes of a pair rarely connect at
 // the same time.
-constexpr Duration kHigherNumberWaits = Duration::millis(30);
+constexpr Duration kHigherIdDialDelay = Duration::millis(30);
 // After accept() has failed, usually because the process is out of file descriptors, it is retried
 // after this time.
-constexpr Duration kAcceptRetry = Duration::millis(100);
+constexpr Duration kAcceptRetryDelay = Duration::millis(100);
 // How long this process remembers that a peer has rejected it for using a duplicate node number.
 // The time spans at least two reconnection attempts.
-constexpr Duration kRefusalStands = Duration::millis(2'000);
+constexpr Duration kDuplicateRejectionTtl = Duration::millis(2'000);
 // With TLS, the timeout for setting up a link is multiplied by this factor. Each step of the
 // handshake waits in the event loop behind all ready clients, so with the normal timeout an
 // overloaded node could never establish a link.
@@ -58,7 +58,7 @@ class Net::Core final : public LinkDelegate {
         acceptor_(loop.context()),
         login_budget_(
             loop.clock(), loop,
-            {.connections_max = limits::kGreetingLinksMax,
+            {.connections_max = limits::kHandshakingLinksMax,
              .timeout = options_.connect_timeout * (options_.tls ? kTlsTimeoutFactor : 1)}) {}
   ~Core() override;
 
@@ -206,7 +206,7 @@ void Net::Core::on_accept(const error_code& error, tcp::socket socket) {
   if (error == asio::error::operation_aborted) {
     return;
   }
-  Duration pause = kAcceptRetry;
+  Duration pause = kAcceptRetryDelay;
   if (!error) {
     pause = login_budget_.meter_accepts([&] { accept_batch(std::move(socket)); });
   }
@@ -217,7 +217,7 @@ void Net::Core::on_accept(const error_code& error, tcp::socket socket) {
 void Net::Core::accept_batch(tcp::socket socket) {
   error_code error;
   acceptor_.non_blocking(true, error);
-  for (size_t left = limits::kGreetingLinksMax / 4; !error; socket = acceptor_.accept(error)) {
+  for (size_t left = limits::kHandshakingLinksMax / 4; !error; socket = acceptor_.accept(error)) {
     const auto link = std::make_shared<PeerLink>(link_options(NodeId()), std::move(socket), false);
     handshaking_.push_back(link);
     link->accept(login_budget_);
@@ -249,7 +249,7 @@ void Net::Core::set_peer(NodeId id, const std::string& address) {
   peer.alternate_address = std::exchange(peer.address, address);
   peer.redial_delay = options_.redial_min;
   if (peer.link == nullptr && peer.dialing == nullptr) {
-    dial_later(id, peer, options_.self < id ? Duration() : kHigherNumberWaits);
+    dial_later(id, peer, options_.self < id ? Duration() : kHigherIdDialDelay);
   }
 }
 
@@ -281,7 +281,7 @@ void Net::Core::redial(NodeId id, Peer& peer) {
   }
   const Duration pause = jittered(peer.redial_delay, prng_);
   peer.redial_delay = std::min(peer.redial_delay * 2, options_.redial_max);
-  dial_later(id, peer, options_.self < id ? pause : pause + kHigherNumberWaits);
+  dial_later(id, peer, options_.self < id ? pause : pause + kHigherIdDialDelay);
 }
 
 void Net::Core::dial(NodeId id) {
@@ -441,7 +441,7 @@ void Net::Core::count(CloseReason end) {
 const Net::Core::Peer* Net::Core::rejecting_peer() const {
   const Instant now = loop_.clock().now();
   for (const auto& [id, peer] : peers_) {
-    if (!peer.duplicate_address.empty() && now - peer.rejected_at < kRefusalStands) {
+    if (!peer.duplicate_address.empty() && now - peer.rejected_at < kDuplicateRejectionTtl) {
       return &peer;
     }
   }
@@ -527,8 +527,8 @@ void Net::Core::tick() {
       if (peer.link->is_confirmed()) {
         peer.redial_delay = options_.redial_min;
         is_id_confirmed_ =
-            is_id_confirmed_ ||
-            (rejecting_peer() == nullptr && loop_.clock().now() - started_at_ >= kRefusalStands);
+            is_id_confirmed_ || (rejecting_peer() == nullptr &&
+                                 loop_.clock().now() - started_at_ >= kDuplicateRejectionTtl);
       }
     }
   }
@@ -555,7 +555,7 @@ void Net::set_peer(NodeId peer, const std::string& address) { core_->set_peer(pe
 void Net::remove_peer(NodeId peer) { core_->remove_peer(peer); }
 
 bool Net::send(NodeId peer, std::string frame) {
-  return core_->send(peer, std::move(frame), PeerLink::SendPriority::kInTurn);
+  return core_->send(peer, std::move(frame), PeerLink::SendPriority::kFifoOrder);
 }
 
 bool Net::send_urgent(NodeId peer, std::string frame) {

@@ -212,7 +212,7 @@ TEST(Net, a_connection_that_says_nothing_is_closed_and_does_not_block_others) {
   ThreadedNode station(options);
   const uint16_t port = station.port();
   std::vector<std::unique_ptr<RawPeer>> mute;
-  for (size_t i = 0; i < limits::kGreetingLinksMax + 10; ++i) {
+  for (size_t i = 0; i < limits::kHandshakingLinksMax + 10; ++i) {
     mute.push_back(std::make_unique<RawPeer>(port));
   }
   RawPeer speaking(port);

@@ -15,21 +15,21 @@ namespace {
 
 // The initial size of the receive buffer. It lets a single read fetch a whole batch of messages
 // from many Raft groups.
-constexpr size_t kUsualBytes = 256 * 1024;
+constexpr size_t kTypicalSizeBytes = 256 * 1024;
 // A buffer that has grown beyond this size is replaced by one of the initial size once it is empty.
 constexpr size_t kKeptBytesMax = 2 * 1024 * 1024;
 // If less than this is free at the end of the buffer, the unread bytes are moved to the front or
 // the buffer is enlarged, so that reads do not become tiny.
-constexpr size_t kRoomBytesMin = 16 * 1024;
+constexpr size_t kFreeSpaceBytesMin = 16 * 1024;
 // Once a multi-part frame exceeds this size, the maximum frame size is reserved, to avoid repeated
 // reallocation.
-constexpr size_t kGrownBytesMax = 1024 * 1024;
+constexpr size_t kReserveThresholdBytes = 1024 * 1024;
 
 // A long frame is sent in parts, so that short frames can go between them. The two highest bits of
 // the size field say whether this is a whole frame, a part, or the last part (enum FragmentKind).
-// The fourth bit pattern, kNoPiece, is invalid.
+// The fourth bit pattern, kInvalidFragmentKind, is invalid.
 constexpr uint32_t kSizeMask = (1u << 30) - 1;
-constexpr uint32_t kNoPiece = 1u << 30;
+constexpr uint32_t kInvalidFragmentKind = 1u << 30;
 
 uint32_t frame_crc(std::string_view size_field, std::string_view bytes) {
   return crc32c(bytes, crc32c(size_field));
@@ -38,7 +38,7 @@ uint32_t frame_crc(std::string_view size_field, std::string_view bytes) {
 }  // namespace
 
 std::string encode(const Hello& hello) {
-  ASSERT(hello.duplicate_address.size() <= kHelloOtherBytesMax);
+  ASSERT(hello.duplicate_address.size() <= kHelloAddressBytesMax);
   std::string bytes;
   Writer out(bytes);
   out.u32(kHelloMagic);
@@ -63,7 +63,7 @@ bool may_be_hello(std::string_view bytes) {
 size_t hello_bytes(std::string_view bytes) {
   ASSERT(bytes.size() >= kHelloBytes);
   Reader in(bytes.substr(6));
-  return kHelloBytes + std::min<size_t>(in.u16(), kHelloOtherBytesMax);
+  return kHelloBytes + std::min<size_t>(in.u16(), kHelloAddressBytesMax);
 }
 
 std::optional<Hello> decode_hello(std::string_view bytes) {
@@ -80,7 +80,7 @@ std::optional<Hello> decode_hello(std::string_view bytes) {
   if (magic != kHelloMagic || in.u32() != crc32c(bytes.substr(0, kHelloBytes - 4))) {
     return std::nullopt;
   }
-  if (other_bytes > kHelloOtherBytesMax || in.remaining() < other_bytes) {
+  if (other_bytes > kHelloAddressBytesMax || in.remaining() < other_bytes) {
     return std::nullopt;
   }
   hello.duplicate_address = in.raw(other_bytes);
@@ -99,7 +99,8 @@ FrameHeader frame_header(std::string_view bytes, FragmentKind fragment_kind) {
 }
 
 FrameBuffer::FrameBuffer()
-    : bytes_(std::make_unique_for_overwrite<char[]>(kUsualBytes)), capacity_(kUsualBytes) {}
+    : bytes_(std::make_unique_for_overwrite<char[]>(kTypicalSizeBytes)),
+      capacity_(kTypicalSizeBytes) {}
 
 std::span<char> FrameBuffer::writable_space() {
   if (assembled_) {
@@ -109,10 +110,10 @@ std::span<char> FrameBuffer::writable_space() {
   if (begin_ == end_) {
     begin_ = end_ = 0;
     if (capacity_ > kKeptBytesMax) {
-      bytes_ = std::make_unique_for_overwrite<char[]>(kUsualBytes);
-      capacity_ = kUsualBytes;
+      bytes_ = std::make_unique_for_overwrite<char[]>(kTypicalSizeBytes);
+      capacity_ = kTypicalSizeBytes;
     }
-  } else if (capacity_ - end_ < kRoomBytesMin) {
+  } else if (capacity_ - end_ < kFreeSpaceBytesMin) {
     make_room();
   }
   return {bytes_.get() + end_, capacity_ - end_};
@@ -120,7 +121,7 @@ std::span<char> FrameBuffer::writable_space() {
 
 void FrameBuffer::make_room() {
   const size_t buffered = end_ - begin_;
-  if (capacity_ - buffered < std::max(kRoomBytesMin, capacity_ / 4)) {
+  if (capacity_ - buffered < std::max(kFreeSpaceBytesMin, capacity_ / 4)) {
     const size_t capacity = capacity_ * 2;
     auto grown = std::make_unique_for_overwrite<char[]>(capacity);
     std::memcpy(grown.get(), bytes_.get() + begin_, buffered);
@@ -150,7 +151,7 @@ FrameBuffer::ParseStatus FrameBuffer::next(std::string_view& frame) {
     const uint32_t crc = in.u32();
     const uint32_t size = field & kSizeMask;
     const uint32_t fragment_kind = field & ~kSizeMask;
-    if (size > limits::kFrameBytesMax || fragment_kind == kNoPiece) {
+    if (size > limits::kFrameBytesMax || fragment_kind == kInvalidFragmentKind) {
       return ParseStatus::kOversized;
     }
     if (in.remaining() < size) {
@@ -183,7 +184,7 @@ FrameBuffer::ParseStatus FrameBuffer::add_fragment(std::string_view bytes, bool 
   if (fragments_.size() + bytes.size() > limits::kFrameBytesMax) {
     return ParseStatus::kOversized;
   }
-  if (fragments_.size() >= kGrownBytesMax) {
+  if (fragments_.size() >= kReserveThresholdBytes) {
     fragments_.reserve(limits::kFrameBytesMax);
   }
   fragments_.append(bytes);

@@ -32,7 +32,7 @@ namespace quorate::os {
 inline constexpr uint32_t kHelloMagic = 0x45545251;  // "QRTE"
 inline constexpr uint16_t kWireVersion = 8;
 inline constexpr size_t kHelloBytes = 36;  // the size of a hello without Hello::duplicate_address
-inline constexpr size_t kHelloOtherBytesMax = 80;  // fits an IPv6 address with its zone and port
+inline constexpr size_t kHelloAddressBytesMax = 80;  // fits an IPv6 address with its zone and port
 inline constexpr size_t kFrameHeaderBytes = 8;
 
 struct Hello {

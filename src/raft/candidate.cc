@@ -14,9 +14,9 @@ namespace {
 
 // A vote is late if it arrives after its election has timed out. Each late vote doubles the
 // election timeouts, up to kLateVotesMax times. They return to normal when no late vote has arrived
-// for the duration kLateVotesCount.
+// for the duration kLateVoteWindow.
 constexpr uint8_t kLateVotesMax = 4;
-constexpr Duration kLateVotesCount = Duration::seconds(2);
+constexpr Duration kLateVoteWindow = Duration::seconds(2);
 
 }  // namespace
 
@@ -47,7 +47,7 @@ void Node::Core::note_late_vote() {
 }
 
 int Node::Core::timeout_factor() const {
-  if (now - late_vote_at < kLateVotesCount) {
+  if (now - late_vote_at < kLateVoteWindow) {
     return 1 << late_votes;
   }
   return 1;

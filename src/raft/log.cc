@@ -16,7 +16,7 @@ constexpr size_t kEntryOverheadBytes = 64;
 // persist_marks_ records how far the log will be durable after each unfinished disk write. At this
 // number of records, a new write is merged into the last one. The entries of both writes then count
 // as durable only when the new write completes.
-constexpr size_t kPointsMax = 1024;
+constexpr size_t kPersistMarksMax = 1024;
 
 bool overlaps(const LogHole& hole, Index first, Index last) {
   return hole.first <= last && hole.last >= first;
@@ -254,7 +254,7 @@ void Log::take_last_entry(uint64_t number) {
 
 void Log::mark_submitted(uint64_t number) {
   submitted_ = last_;
-  if (persist_marks_.size() >= kPointsMax) {
+  if (persist_marks_.size() >= kPersistMarksMax) {
     persist_marks_.back() = {number, submitted_};
   } else {
     persist_marks_.push_back({number, submitted_});

@@ -452,14 +452,14 @@ void encode(const AppendAck& answer, MessageHeaderBuffer& out) {
 }
 
 bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append) {
-  constexpr uint64_t kNeeded = kTerm | kEntries;
-  constexpr uint64_t kUsual = kNeeded | kIndex | kLogTerm | kCommit | kContext;
+  constexpr uint64_t kRequiredFields = kTerm | kEntries;
+  constexpr uint64_t kAllowedFields = kRequiredFields | kIndex | kLogTerm | kCommit | kContext;
   Reader in(bytes);
   if (in.u8() != Append::kKind) {
     return false;
   }
   const uint64_t bits = in.varint();
-  if ((bits & kNeeded) != kNeeded || (bits & ~kUsual) != 0) {
+  if ((bits & kRequiredFields) != kRequiredFields || (bits & ~kAllowedFields) != 0) {
     return false;
   }
   append.term = read_position<Term>(in);
@@ -481,13 +481,13 @@ bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append) {
 }
 
 bool decode(std::string_view bytes, AppendAck& answer) {
-  constexpr uint64_t kUsual = kTerm | kIndex | kContext;
+  constexpr uint64_t kAllowedFields = kTerm | kIndex | kContext;
   Reader in(bytes);
   if (in.u8() != AppendAnswer::kKind) {
     return false;
   }
   const uint64_t bits = in.varint();
-  if ((bits & kTerm) == 0 || (bits & ~kUsual) != 0) {
+  if ((bits & kTerm) == 0 || (bits & ~kAllowedFields) != 0) {
     return false;
   }
   answer.term = read_position<Term>(in);

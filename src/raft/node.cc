@@ -142,7 +142,7 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
 // election takes two round trips as well. The random part of the timeout also grows, so that split
 // votes stay rare.
 void Node::Core::set_timing(const PeerTiming& new_timing) {
-  constexpr Duration kWindowLasts = Duration::millis(20);
+  constexpr Duration kRoundTripPerWindow = Duration::millis(20);
   timing = new_timing;
   const Duration round_trip_margin = new_timing.round_trip * 3;
   const Duration spread = options.election_timeout_max - options.election_timeout_min;
@@ -152,7 +152,7 @@ void Node::Core::set_timing(const PeerTiming& new_timing) {
   }
   timeout_max = timeout_min + std::max(spread, round_trip_margin);
   const auto window_factor =
-      static_cast<size_t>(1 + new_timing.round_trip.nanos() / kWindowLasts.nanos());
+      static_cast<size_t>(1 + new_timing.round_trip.nanos() / kRoundTripPerWindow.nanos());
   options.inflight_bytes_max =
       std::max(base_inflight_bytes,
                std::min(base_inflight_bytes * window_factor, Options().inflight_bytes_max));

@@ -25,21 +25,21 @@ struct CommandAborted {
 // stack takes about ten microseconds.
 constexpr uint64_t kExceptionSteps = 100;
 
-constexpr char kWasStopped[] =
+constexpr char kScriptStoppedError[] =
     "ERR the command was stopped, or ran for more than 5 seconds; it has changed nothing";
 constexpr char kTooManySteps[] =
     "TOOLARGE the request needs too much work; nothing was changed. Split it into smaller ones";
 constexpr char kTooMuchMemory[] =
     "TOOLARGE the request needs too much memory; nothing was changed. Split it into smaller ones";
 
-constexpr std::string_view kNoRight =
+constexpr std::string_view kKeyPermissionError =
     "NOPERM this user has no permissions to access one of the keys used as arguments";
 constexpr std::string_view kCommandDenied =
     "ERR The user executing the script can't run this command or subcommand";
 constexpr std::string_view kEmptyKey = "ERR a key must not be empty";
 constexpr std::string_view kSeveralPartitions =
     "ERR this keyspace has several partitions, and a script only sees one of them";
-constexpr std::string_view kForeignChannel =
+constexpr std::string_view kCrossPartitionPublishError =
     "ERR this keyspace has several partitions, and a script can only publish to the channels of "
     "its own; give the channel the hash tag of its keys";
 
@@ -54,7 +54,7 @@ Status limit_status_of(std::string_view error) {
   const Status status = parse_error(error);
   const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
                         status.reason() == Reason::kNotUnique || error == kEmptyKey ||
-                        error == kSeveralPartitions || error == kForeignChannel ||
+                        error == kSeveralPartitions || error == kCrossPartitionPublishError ||
                         error == kClockSkewed;
   if (is_limit) {
     return status;
@@ -134,7 +134,7 @@ std::string_view access_error(const ClientAccess& access, const Command& command
   }
   if ((command.flags & kAllKeys) != 0) {
     if (!access.has_rights(command.may_change() ? rights::kWrite : rights::kRead, {})) {
-      return kNoRight;
+      return kKeyPermissionError;
     }
     if (!access.has_all_slots()) {
       return kSeveralPartitions;
@@ -144,7 +144,7 @@ std::string_view access_error(const ClientAccess& access, const Command& command
   command.add_keys(arguments, uses);
   for (const KeyUse& use : uses) {
     if (!access.has_rights(use.rights, use.key)) {
-      return kNoRight;
+      return kKeyPermissionError;
     }
     if (access.has_all_slots() ||
         (slot_of(use.key) >= access.first_slot && slot_of(use.key) < access.end_slot)) {
@@ -156,7 +156,7 @@ std::string_view access_error(const ClientAccess& access, const Command& command
     // A channel's messages are ordered by the group that owns its hash slot. This is another group,
     // and a message published here could overtake earlier ones, so refuse it.
     if (command.may_change()) {
-      return kForeignChannel;
+      return kCrossPartitionPublishError;
     }
   }
   return {};
@@ -243,7 +243,7 @@ Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {
   }
   const bool is_counted = inner != nullptr && (inner->flags & kInternal) == 0;
   if (!error.empty()) {
-    if (is_counted && (error == kNoRight || error == kCommandDenied)) {
+    if (is_counted && (error == kKeyPermissionError || error == kCommandDenied)) {
       ++script_calls_of(context, *inner, words).denied;
     }
     if (context.limit.ok()) {
@@ -375,7 +375,7 @@ void Call::require_reply_room(size_t bytes) const {
 }
 
 void Call::abort_with(Outcome outcome) {
-  throw CommandAborted{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
+  throw CommandAborted{outcome, outcome == Outcome::kStopped ? kScriptStoppedError : ""};
 }
 
 uint64_t Call::random() {
@@ -439,9 +439,9 @@ KeyEntry Call::peek(DbKey db_key, bool with_value) {
 // A read cannot yield to the event loop, so it must not return many large values. The charge is
 // capped, so that a single value never exceeds the budget. A write pays for its reply instead.
 void Call::charge_read(size_t bytes) {
-  constexpr size_t kCountedBytesMax = 1024 * 1024;
+  constexpr size_t kChargedBytesMax = 1024 * 1024;
   if (context.store == nullptr) {
-    maybe_yield(std::min(bytes, kCountedBytesMax) / 128);
+    maybe_yield(std::min(bytes, kChargedBytesMax) / 128);
   }
 }
 

@@ -85,13 +85,13 @@ void append_header(const CollectionHeader& header, std::string& out) {
 
 std::string rows_prefix(uint64_t id) {
   const auto bytes = static_cast<size_t>(std::bit_width(id | 1) + 7) / 8;
-  std::string prefix{kRowMark, static_cast<char>(bytes)};
+  std::string prefix{kRowKeyPrefix, static_cast<char>(bytes)};
   append_big_endian(id, prefix, bytes);
   return prefix;
 }
 
 std::string meta_rows_prefix(uint32_t keyspace) {
-  std::string prefix{kRowMark, 0};
+  std::string prefix{kRowKeyPrefix, 0};
   append_big_endian(keyspace, prefix, sizeof(keyspace));
   return prefix;
 }

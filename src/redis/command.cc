@@ -211,13 +211,13 @@ uint64_t copied_up_to_bit(Arguments arguments, uint64_t size) {
 }
 
 CopyEstimator Command::copied_bytes() const {
-  static constexpr std::string_view kWithoutStrings[] = {"list",   "hash", "set",   "sorted-set",
-                                                         "stream", "geo",  "pubsub"};
+  static constexpr std::string_view kNonStringGroups[] = {"list",   "hash", "set",   "sorted-set",
+                                                          "stream", "geo",  "pubsub"};
   if (keys.copy_estimator != nullptr) {
     return keys.copy_estimator;
   }
   const bool copies =
-      may_change() && std::ranges::find(kWithoutStrings, group) == std::end(kWithoutStrings);
+      may_change() && std::ranges::find(kNonStringGroups, group) == std::end(kNonStringGroups);
   return copies ? all_copied : nothing_copied;
 }
 

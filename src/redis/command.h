@@ -162,15 +162,15 @@ class FormatLevel {
  public:
   // Returns the format level that the newest option in `arguments` needs. The function must
   // tolerate any arguments of the right arity.
-  using OfOptions = uint8_t (*)(Arguments arguments);
+  using LevelFromOptions = uint8_t (*)(Arguments arguments);
 
-  constexpr explicit FormatLevel(uint8_t number, OfOptions of_options = nullptr)
+  constexpr explicit FormatLevel(uint8_t number, LevelFromOptions of_options = nullptr)
       : number_(number), of_options_(of_options) {}
   // Use this for a command that gained options in a later release. `options` returns the format
   // level that a call's options need. The command must treat them as unknown while
   // BatchContext::level is lower, so that old and new replicas both reject them until the cluster
   // is upgraded.
-  [[nodiscard]] constexpr FormatLevel with(OfOptions options) const {
+  [[nodiscard]] constexpr FormatLevel with(LevelFromOptions options) const {
     return FormatLevel(number_, options);
   }
 
@@ -184,7 +184,7 @@ class FormatLevel {
 
  private:
   uint8_t number_;
-  OfOptions of_options_;
+  LevelFromOptions of_options_;
 };
 // A format level is a version of the command set. Once a level is released, its commands must never
 // change, because old and new replicas must execute them identically. A new command or option

@@ -175,31 +175,31 @@ void channel_keys(Arguments arguments, KeyUses& uses) {
 // empty key means "all names".
 void all_channel_keys(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
 
-constexpr uint32_t kAnyState = kLoading | kStale;
-constexpr KeyPositions kListed = {.find = all_channel_keys};
+constexpr uint32_t kLoadingOrStaleFlags = kLoading | kStale;
+constexpr KeyPositions kAllChannelKeys = {.find = all_channel_keys};
 constexpr KeyPositions kCounted = {.find = channel_keys};
 
 constexpr Command kPubsub[] = {
-    {"channels", -2, kAnyState, kListed, kMessageGroup, "2.8.0", kLevel1,
+    {"channels", -2, kLoadingOrStaleFlags, kAllChannelKeys, kMessageGroup, "2.8.0", kLevel1,
      "Lists the channels that have subscribers.", list_channels<SubscriptionKind::kChannel>},
-    {"shardchannels", -2, kAnyState, kListed, kMessageGroup, "7.0.0", kLevel1,
+    {"shardchannels", -2, kLoadingOrStaleFlags, kAllChannelKeys, kMessageGroup, "7.0.0", kLevel1,
      "Lists the shard channels that have subscribers.", list_channels<SubscriptionKind::kShard>},
-    {"numsub", -2, kAnyState, kCounted, kMessageGroup, "2.8.0", kLevel1,
+    {"numsub", -2, kLoadingOrStaleFlags, kCounted, kMessageGroup, "2.8.0", kLevel1,
      "Counts the subscribers of channels.", count_channels<SubscriptionKind::kChannel>},
-    {"shardnumsub", -2, kAnyState, kCounted, kMessageGroup, "7.0.0", kLevel1,
+    {"shardnumsub", -2, kLoadingOrStaleFlags, kCounted, kMessageGroup, "7.0.0", kLevel1,
      "Counts the subscribers of shard channels.", count_channels<SubscriptionKind::kShard>},
-    {"numpat", 2, kAnyState, kNoKey, kMessageGroup, "2.8.0", kLevel1,
+    {"numpat", 2, kLoadingOrStaleFlags, kNoKey, kMessageGroup, "2.8.0", kLevel1,
      "Counts the patterns that have subscribers.", count_patterns},
-    {"help", 2, kAnyState, kNoKey, kMessageGroup, "6.2.0", kLevel1, "Lists the subcommands.",
-     pubsub_help},
+    {"help", 2, kLoadingOrStaleFlags, kNoKey, kMessageGroup, "6.2.0", kLevel1,
+     "Lists the subcommands.", pubsub_help},
 };
 
-constexpr uint32_t kPublishes = kAnyState | kFast | kMayReplicate;
+constexpr uint32_t kPublishFlags = kLoadingOrStaleFlags | kFast | kMayReplicate;
 
 constexpr Command kMessageCommands[] = {
     {"publish",
      3,
-     kPublishes,
+     kPublishFlags,
      {.find = channel_key},
      kMessageGroup,
      "2.0.0",
@@ -208,7 +208,7 @@ constexpr Command kMessageCommands[] = {
      publish<false>},
     {"spublish",
      3,
-     kPublishes,
+     kPublishFlags,
      {1, 1, 1, channel_key},
      kMessageGroup,
      "7.0.0",

@@ -523,20 +523,20 @@ void dump_libraries(Call& call) {
 }
 
 void restore_libraries(Call& call) {
-  constexpr char kDamaged[] = "ERR DUMP payload version or checksum are wrong";
+  constexpr char kBadDumpPayloadError[] = "ERR DUMP payload version or checksum are wrong";
   require_at_most(call, 4);
   Call::require(call.size() == 3 || call.is_keyword(3, "append") || call.is_keyword(3, "replace") ||
                     call.is_keyword(3, "flush"),
                 "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
   const std::string_view sources = call[2].substr(std::min(call[2].size(), sizeof(uint64_t)));
-  Call::require(call[2].starts_with(encode_u64(crc32c(sources))), kDamaged);
+  Call::require(call[2].starts_with(encode_u64(crc32c(sources))), kBadDumpPayloadError);
   interpreter_of(call);
   if (call.is_keyword(3, "flush")) {
     run_nested_write_or_fail(call, {"_no_libraries"});
   }
   for (Reader reader(sources); reader.remaining() > 0;) {
     const std::string_view source = reader.bytes();
-    Call::require(reader.ok(), kDamaged);
+    Call::require(reader.ok(), kBadDumpPayloadError);
     add_library(call, source, call.is_keyword(3, "replace"), "");
   }
   call.reply.ok();
@@ -546,53 +546,53 @@ void help_script(Call& call) { help(call, "SCRIPT", find_command("script")->subc
 void help_function(Call& call) { help(call, "FUNCTION", find_command("function")->subcommands); }
 
 constexpr uint32_t kRuns = kNoScript | kSpeculative | kRunsLua | kMayReplicate | kStale;
-constexpr uint32_t kRunsReading = kNoScript | kSpeculative | kRunsLua | kReadOnly | kStale;
-constexpr uint32_t kManages = kNoScript | kMayReplicate | kEveryGroup;
+constexpr uint32_t kReadOnlyEvalFlags = kNoScript | kSpeculative | kRunsLua | kReadOnly | kStale;
+constexpr uint32_t kScriptAdminFlags = kNoScript | kMayReplicate | kEveryGroup;
 constexpr KeyPositions kScriptKeys = {.find = find_script_keys};
 
 constexpr Command kScriptSubcommands[] = {
     {"exists", -3, kNoScript, kNoKey, "scripting", "2.6.0", kLevel1,
      "Tells which hashes are known.", script_exists},
-    {"flush", -2, kManages | kAllKeys | kDangerous, kNoKey, "scripting", "2.6.0", kLevel1,
+    {"flush", -2, kScriptAdminFlags | kAllKeys | kDangerous, kNoKey, "scripting", "2.6.0", kLevel1,
      "Removes all scripts.", flush_sources<MetaRowKind::kScripts>},
     {"help", 2, kStale, kNoKey, "scripting", "5.0.0", kLevel1, "Shows this text.", help_script},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "2.6.0", kLevel1,
      "Stops the running script, and undoes it.", reply_not_busy},
-    {"load", 3, kManages | kSpeculative, kNoKey, "scripting", "2.6.0", kLevel1,
+    {"load", 3, kScriptAdminFlags | kSpeculative, kNoKey, "scripting", "2.6.0", kLevel1,
      "Stores a script, and returns its hash.", load_script},
 };
 
 constexpr Command kFunctionSubcommands[] = {
-    {"delete", 3, kManages | kAllKeys, kNoKey, "scripting", "7.0.0", kLevel1, "Removes a library.",
-     delete_library},
+    {"delete", 3, kScriptAdminFlags | kAllKeys, kNoKey, "scripting", "7.0.0", kLevel1,
+     "Removes a library.", delete_library},
     {"dump", 2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", kLevel1,
      "Returns all libraries, for RESTORE.", dump_libraries},
-    {"flush", -2, kManages | kAllKeys | kDangerous, kNoKey, "scripting", "7.0.0", kLevel1,
+    {"flush", -2, kScriptAdminFlags | kAllKeys | kDangerous, kNoKey, "scripting", "7.0.0", kLevel1,
      "Removes all libraries.", flush_sources<MetaRowKind::kFunctions>},
     {"help", 2, kStale, kNoKey, "scripting", "7.0.0", kLevel1, "Shows this text.", help_function},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "7.0.0", kLevel1,
      "Stops the running function, and undoes it.", reply_not_busy},
     {"list", -2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", kLevel1,
      "Describes the libraries.", list_libraries},
-    {"load", -3, kManages | kAllKeys | kSpeculative, kNoKey, "scripting", "7.0.0", kLevel1,
+    {"load", -3, kScriptAdminFlags | kAllKeys | kSpeculative, kNoKey, "scripting", "7.0.0", kLevel1,
      "Stores a library of functions.", load_library},
-    {"restore", -3, kManages | kAllKeys | kDangerous | kSpeculative, kNoKey, "scripting", "7.0.0",
-     kLevel1, "Stores the libraries of a DUMP.", restore_libraries},
+    {"restore", -3, kScriptAdminFlags | kAllKeys | kDangerous | kSpeculative, kNoKey, "scripting",
+     "7.0.0", kLevel1, "Stores the libraries of a DUMP.", restore_libraries},
     {"stats", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0", kLevel1,
      "Counts libraries and functions.", count_functions},
 };
 
 constexpr Command kScriptCommands[] = {
     {"eval", -3, kRuns, kScriptKeys, "scripting", "2.6.0", kLevel1, "Runs a Lua script.", eval},
-    {"eval_ro", -3, kRunsReading | kMayReplicate, kScriptKeys, "scripting", "7.0.0", kLevel1,
+    {"eval_ro", -3, kReadOnlyEvalFlags | kMayReplicate, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Runs a read-only Lua script.", eval},
     {"evalsha", -3, kRuns, kScriptKeys, "scripting", "2.6.0", kLevel1,
      "Runs a cached Lua script by its SHA-1 hash.", evalsha},
-    {"evalsha_ro", -3, kRunsReading, kScriptKeys, "scripting", "7.0.0", kLevel1,
+    {"evalsha_ro", -3, kReadOnlyEvalFlags, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Runs a cached read-only Lua script by its SHA-1 hash.", evalsha},
     {"fcall", -3, kRuns, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Calls a Lua function that was loaded with FUNCTION LOAD.", fcall},
-    {"fcall_ro", -3, kRunsReading, kScriptKeys, "scripting", "7.0.0", kLevel1,
+    {"fcall_ro", -3, kReadOnlyEvalFlags, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Calls a read-only Lua function that was loaded with FUNCTION LOAD.", fcall},
     {"script", -2, 0, kNoKey, "scripting", "2.6.0", kLevel1, "Manages scripts.", nullptr,
      kScriptSubcommands},

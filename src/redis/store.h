@@ -9,8 +9,8 @@
 //
 //   head                  = collection id varint, element count varint, total size of the rows
 //                           varint, type-specific fields
-//   key of a row          = kRowMark, length of the id u8, collection id big-endian, name
-//   key of a metadata row = kRowMark, 0, keyspace u32 big-endian, MetaRowKind u8, name
+//   key of a row          = kRowKeyPrefix, length of the id u8, collection id big-endian, name
+//   key of a metadata row = kRowKeyPrefix, 0, keyspace u32 big-endian, MetaRowKind u8, name
 //
 // Rows refer to their collection by its id, so renaming a key only moves the head. The id is the
 // revision at which the first row was written, which makes it unique in the group. Until then, it
@@ -59,7 +59,7 @@ enum class MetaRowKind : char {
   kScripts = 'l',
   kSubscriptions = 's',
 };
-inline constexpr char kRowMark = 4;
+inline constexpr char kRowKeyPrefix = 4;
 // rows_prefix() returns the key prefix under which the elements (rows) of collection `id` are
 // stored. meta_rows_prefix() does the same for a keyspace's metadata, such as settings and scripts.
 [[nodiscard]] std::string rows_prefix(uint64_t id);

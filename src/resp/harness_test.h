@@ -174,7 +174,7 @@ class TestTimer final : public env::Timer {
 class TestGate final : public listener::Authenticator {
  public:
   void authenticate(const listener::Credentials& credentials, std::string_view,
-                    Admitted done) override {
+                    AuthCallback done) override {
     if (waits_) {
       waiting_.emplace_back(credentials, std::move(done));
     } else {
@@ -192,7 +192,7 @@ class TestGate final : public listener::Authenticator {
   bool knows_ann = true;
 
  private:
-  void answer(const listener::Credentials& credentials, Admitted& done) const {
+  void answer(const listener::Credentials& credentials, AuthCallback& done) const {
     if (credentials.user == "default" && credentials.secret == "root") {
       done(std::make_shared<const Caller>(
           "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}}));
@@ -207,7 +207,7 @@ class TestGate final : public listener::Authenticator {
   }
 
   bool waits_ = false;
-  std::vector<std::pair<listener::Credentials, Admitted>> waiting_;
+  std::vector<std::pair<listener::Credentials, AuthCallback>> waiting_;
 };
 
 [[nodiscard]] inline std::string command_of(const std::vector<std::string>& words) {

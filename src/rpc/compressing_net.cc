@@ -32,7 +32,7 @@ void CompressingNet::set_handler(env::NetHandler* handler) {
 }
 
 bool CompressingNet::send(NodeId peer, std::string frame) {
-  if (frame.size() >= kPackedBytesMin && should_compress_(peer)) {
+  if (frame.size() >= kCompressedFrameBytesMin && should_compress_(peer)) {
     std::string compressed(frame.size(), '\0');  // zstd fails if the output would be larger
     const size_t size =
         ZSTD_compressCCtx(contexts().compressor.get(), compressed.data(), compressed.size(),

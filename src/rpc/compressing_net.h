@@ -19,7 +19,7 @@ class CompressingNet final : public env::Net, private env::NetHandler {
  public:
   // Frames below this size are not compressed. That would save few bytes, and would usually add
   // latency to a client's request.
-  static constexpr size_t kPackedBytesMin = 4096;
+  static constexpr size_t kCompressedFrameBytesMin = 4096;
 
   // `net` must outlive this object. `should_compress` is called for each large frame, and returns
   // true if frames to that peer should be compressed.

@@ -53,7 +53,7 @@ TEST_F(RoundTripTimesTest, a_longer_route_raises_the_round_trip_estimate_but_a_p
   exchange(200, 30);
   EXPECT_EQ(near.effective_rtt(NodeId(2)), Duration::millis(200));
   exchange(900, 10);
-  EXPECT_EQ(near.effective_rtt(NodeId(2)), RoundTripTimes::kFollowedMax);
+  EXPECT_EQ(near.effective_rtt(NodeId(2)), RoundTripTimes::kRoundTripTimeMax);
 }
 
 // Hands each frame back to its sender.

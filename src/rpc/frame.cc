@@ -16,8 +16,8 @@ namespace {
 // A group's log may keep an entry in memory for minutes, and an item of a few bytes would then keep
 // a buffer of megabytes alive.
 bool should_copy_item(size_t item_bytes, size_t frame_bytes) {
-  constexpr size_t kTimes = 16;
-  return frame_bytes > limits::kFrameBytesTarget + kTimes * item_bytes;
+  constexpr size_t kFrameToItemRatio = 16;
+  return frame_bytes > limits::kFrameBytesTarget + kFrameToItemRatio * item_bytes;
 }
 
 }  // namespace

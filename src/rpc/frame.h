@@ -108,9 +108,9 @@ class Outbox {
 
   // The send priority of this outbox. With kFirst, its frames are sent before the frames that
   // already wait in the network's send queue.
-  enum class SendPriority : uint8_t { kInTurn, kFirst };
+  enum class SendPriority : uint8_t { kFifoOrder, kFirst };
 
-  explicit Outbox(env::Net& net, SendPriority priority = SendPriority::kInTurn)
+  explicit Outbox(env::Net& net, SendPriority priority = SendPriority::kFifoOrder)
       : net_(net), priority_(priority) {}
   Outbox(const Outbox&) = delete;
   Outbox& operator=(const Outbox&) = delete;

@@ -76,9 +76,9 @@ namespace {
 
 // A node lengthens its timeouts for distant peers, based on an estimate of the round-trip time. The
 // estimate is the smallest sample in the current and the previous period of length kPeriod. An
-// estimate below kNoise counts as zero.
+// estimate below kRttNoiseFloor counts as zero.
 constexpr Duration kPeriod = Duration::seconds(3);
-constexpr Duration kNoise = Duration::millis(5);
+constexpr Duration kRttNoiseFloor = Duration::millis(5);
 constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());
 
 void write_duration(Duration duration, Writer& writer) {
@@ -140,8 +140,8 @@ bool RoundTripTimes::add_sample(Peer& peer, Duration sample, Instant now) {
     peer.previous_min_rtt = std::exchange(peer.min_rtt, kNoSample);
   }
   peer.min_rtt = std::min(peer.min_rtt, std::max(sample, Duration()));
-  const Duration min_rtt = std::min({peer.min_rtt, peer.previous_min_rtt, kFollowedMax});
-  const Duration target_rtt = min_rtt < kNoise ? Duration() : min_rtt;
+  const Duration min_rtt = std::min({peer.min_rtt, peer.previous_min_rtt, kRoundTripTimeMax});
+  const Duration target_rtt = min_rtt < kRttNoiseFloor ? Duration() : min_rtt;
   // Hysteresis: ignore changes of up to an eighth.
   if (std::max(target_rtt, peer.effective_rtt) - std::min(target_rtt, peer.effective_rtt) <=
       peer.effective_rtt / 8) {

@@ -86,7 +86,7 @@ class RoundTripTimes {
  public:
   // Timeouts grow with the round-trip time to a peer. For that purpose, the round-trip time is
   // capped at this value.
-  static constexpr Duration kFollowedMax = Duration::millis(500);
+  static constexpr Duration kRoundTripTimeMax = Duration::millis(500);
 
   // Settings that a node reports to its peers.
   struct PeerSettings {
@@ -103,8 +103,8 @@ class RoundTripTimes {
   // Returns the minimum recent round-trip time to the peer, or nothing if none has been measured.
   [[nodiscard]] std::optional<Duration> measured_rtt(NodeId peer) const;
   // Returns the round-trip time from which the peer's timeouts are computed. The value tracks
-  // measured_rtt(), but ignores small changes and is capped at kFollowedMax. Round trips below 5
-  // ms, as within a data center, count as zero.
+  // measured_rtt(), but ignores small changes and is capped at kRoundTripTimeMax. Round trips below
+  // 5 ms, as within a data center, count as zero.
   [[nodiscard]] Duration effective_rtt(NodeId peer) const;
   [[nodiscard]] Duration max_rtt() const { return max_rtt_; }
   [[nodiscard]] std::optional<PeerSettings> peer_settings(NodeId peer) const;

@@ -76,13 +76,13 @@ namespace {
 constexpr Duration kLeaderlessReadyGrace = Duration::seconds(2);
 // The node becomes unready if one command blocks its group for this long, because the other
 // requests for that group then time out.
-constexpr Duration kBlockedMax = Duration::seconds(10);
+constexpr Duration kBlockedGroupTimeout = Duration::seconds(10);
 // The node stays unready for this long after a request has timed out (node::LastTimedOutRequest).
 // It equals the default timeout, so a single client that keeps retrying does not make readiness
 // flap.
 constexpr Duration kUnreadyAfterTimeout = Duration::seconds(10);
 // The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
-constexpr Duration kDiskHangs = Duration::seconds(3);
+constexpr Duration kHungDiskTimeout = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
 // Before the cluster status lists a peer as ready, the peer is asked to confirm. This is the
 // timeout for that, in addition to the round-trip time. It must be short, because clients that
@@ -551,7 +551,7 @@ bool NodeAdmin::ready(std::string& unready_why) {
     unready_why = "the node is stopping";
     return false;
   }
-  if (const Duration age = deps_.node.flush_age(); age >= kDiskHangs) {
+  if (const Duration age = deps_.node.flush_age(); age >= kHungDiskTimeout) {
     unready_why = deps_.node.storage().is_flush_postponed()
                       ? "the log has been waiting for a free file descriptor"
                       : "the disk of " + deps_.config.data + " has not completed a write";
@@ -583,7 +583,7 @@ bool NodeAdmin::ready(std::string& unready_why) {
     return false;
   }
   const std::string timeout = request_timeout_reason(deps_.node, deps_.clock.now());
-  if (const Duration age = deps_.long_commands.age_max(); age >= kBlockedMax) {
+  if (const Duration age = deps_.long_commands.age_max(); age >= kBlockedGroupTimeout) {
     unready_why =
         "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
     if (!timeout.empty()) {
@@ -783,7 +783,7 @@ void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {
 namespace {
 
 // This node becomes unready if one of its replicas lags and does not catch up within this time.
-constexpr Duration kBehindGrace = Duration::seconds(5);
+constexpr Duration kReplicaLagGrace = Duration::seconds(5);
 
 void collect_write_stalls(const node::WriteStalls& stalls, Metrics& metrics) {
   for (const node::WriteStallName& name : node::kWriteStallNames) {
@@ -952,7 +952,7 @@ void NodeAdmin::update_lag() {
   if (view_ != nullptr) {
     const std::set<GroupId> lagging_groups = view_->lagging_groups(deps_.node.id());
     catch_up_.start_checks({lagging_groups.begin(), lagging_groups.end()},
-                           deps_.clock.now() + kBehindGrace);
+                           deps_.clock.now() + kReplicaLagGrace);
   }
   lag_.begin(deps_.clock.now());
   for (const GroupId id : deps_.node.group_ids()) {
@@ -1027,7 +1027,7 @@ void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
     return Admin::write_all_metrics(std::move(done));
   }
   struct FanOut {
-    std::vector<MetricsOfNode> texts;
+    std::vector<NodeMetricsText> texts;
     UniqueFunction<void(std::string)> done;
   };
   const auto fan_out = std::make_shared<FanOut>(FanOut{{{deps_.node.id(), ""}}, std::move(done)});
@@ -1037,7 +1037,7 @@ void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
   }
   for (const NodeId node : siblings) {
     deps_.node.dispatcher().query_node(
-        node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),
+        node, std::string(1, static_cast<char>(kMetricsRequestTag)), Duration::seconds(2),
         [fan_out, node, count = siblings.size()](const Status&, std::string_view text) {
           fan_out->texts.push_back({node, std::string(text)});
           if (fan_out->texts.size() > count) {

@@ -22,7 +22,7 @@ struct HandWrittenBindings {
   // same name, if there is one.
   std::span<const resp::CommandSpec> (*commands)() = nullptr;
 };
-constexpr HandWrittenBindings kSpecial[] = {
+constexpr HandWrittenBindings kHandWrittenBindings[] = {
     {http::bind_lock, resp::lock_resp_commands},
     {http::bind_queue, resp::queue_resp_commands},
     {http::bind_cache, resp::cache_resp_commands},
@@ -36,7 +36,7 @@ void bind_services(const http::ServiceDependencies& dependencies, http::Router& 
   for (const verb::AnyApi& service : dependencies.services) {
     http::bind_verbs(service, dependencies.clock, router);
   }
-  for (const HandWrittenBindings& service : kSpecial) {
+  for (const HandWrittenBindings& service : kHandWrittenBindings) {
     service.bind(dependencies, router);
   }
 }
@@ -45,7 +45,7 @@ resp::CommandTable::Families all_commands() {
   static const std::vector<std::span<const resp::CommandSpec>> kFamilies = [] {
     std::vector<std::span<const resp::CommandSpec>> families = resp::core_families();
     std::vector<std::span<const resp::CommandSpec>> hand_written;
-    for (const HandWrittenBindings& service : kSpecial) {
+    for (const HandWrittenBindings& service : kHandWrittenBindings) {
       if (service.commands != nullptr) {
         hand_written.push_back(service.commands());
       }

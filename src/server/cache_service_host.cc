@@ -26,7 +26,7 @@ RegionUsageStats local_usage(const node::Node& node, kv::KeyspaceId region) {
 
 std::string handle_usage_request(const node::Node& node, std::string_view request) {
   Reader reader(request);
-  (void)reader.u8();  // skip kAsksForCache
+  (void)reader.u8();  // skip kCacheStatsRequestTag
   const auto region = reader.id<kv::KeyspaceId>();
   std::string answer;
   if (reader.done()) {
@@ -55,7 +55,7 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::Keysp
   };
   std::string request;
   Writer writer(request);
-  writer.u8(kAsksForCache);
+  writer.u8(kCacheStatsRequestTag);
   writer.id(region);
   for (const NodeId peer : peers) {
     node.dispatcher().query_node(

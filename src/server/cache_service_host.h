@@ -25,7 +25,7 @@ namespace quorate::server {
 
 // The type tag (first byte) of a node-to-node request for cache statistics. It must differ from the
 // tags of the other node-to-node requests, which are defined in server/console/sample.h.
-inline constexpr uint8_t kAsksForCache = 4;
+inline constexpr uint8_t kCacheStatsRequestTag = 4;
 // Returns this node's memory usage for a cache, in response to another node's gather_usages().
 [[nodiscard]] std::string handle_usage_request(const node::Node& node, std::string_view request);
 // Collects the cache usage of this node and of all peers that respond, and passes it to `done`,

@@ -103,14 +103,14 @@ void ClusterEventLogger::observe(const node::Counters& counters,
                                   {"what",
                                    "writes are slowed down, because a follower cannot apply the "
                                    "log fast enough; check its CPU"}});
-    flow_control_ = {counters.flow_control_pauses, now + kBetweenRetries};
+    flow_control_ = {counters.flow_control_pauses, now + kFailureLogInterval};
   }
   if (throttled_.count != counters.throttled_micros && now >= throttled_.next_log_at) {
     log_.warning("throttled", {{"delay_ms", (counters.throttled_micros - throttled_.count) / 1'000},
                                {"what",
                                 "writes are slowed down, because the snapshots of a replica cannot "
                                 "keep up with the log"}});
-    throttled_ = {counters.throttled_micros, now + kBetweenRetries};
+    throttled_ = {counters.throttled_micros, now + kFailureLogInterval};
   }
   for (const auto& [work, kind] : retries.kinds) {
     LogThrottle& log_throttle = retries_[work];
@@ -118,7 +118,7 @@ void ClusterEventLogger::observe(const node::Counters& counters,
       log_.warning("retry", {{"work", work},
                              {"failures", kind.count - log_throttle.count},
                              {"why", kind.last.message()}});
-      log_throttle = {kind.count, now + kBetweenRetries};
+      log_throttle = {kind.count, now + kFailureLogInterval};
     }
   }
 }
@@ -138,14 +138,14 @@ void ClusterEventLogger::observe_halts(const std::map<GroupId, std::string>& hal
 }
 
 void ClusterEventLogger::observe_clock(const env::Clock& clock) {
-  constexpr Duration kStepMin = Duration::seconds(1);
+  constexpr Duration kClockJumpMin = Duration::seconds(1);
   const Instant now = clock.now();
   const Duration offset = Duration::micros(clock.wall().micros()) - Duration::nanos(now.nanos());
-  if (clock.now() - now > kStepMin / 10) {
+  if (clock.now() - now > kClockJumpMin / 10) {
     return;  // the process was suspended between the clock readings, so they are not comparable
   }
   const Duration clock_jump = offset - std::exchange(clock_offset_, offset).value_or(offset);
-  if (clock_jump >= kStepMin || clock_jump <= Duration() - kStepMin) {
+  if (clock_jump >= kClockJumpMin || clock_jump <= Duration() - kClockJumpMin) {
     log_.warning("clock", {{"step_ms", clock_jump.millis()},
                            {"what",
                             "the system clock has jumped. If the clocks of most nodes agree, the "

@@ -21,7 +21,7 @@ namespace quorate::server {
 class ClusterEventLogger {
  public:
   // The minimum interval between log lines for the same kind of failure.
-  static constexpr Duration kBetweenRetries = Duration::seconds(10);
+  static constexpr Duration kFailureLogInterval = Duration::seconds(10);
 
   // `log` must outlive this object.
   explicit ClusterEventLogger(const Logger& log) : log_(log) {}

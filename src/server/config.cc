@@ -688,7 +688,7 @@ std::vector<std::string> config_warnings(const Config& config) {
 }
 
 std::vector<std::string> environment_warnings(const std::vector<std::string>& variables) {
-  constexpr std::string_view kOurs = "QUORATE_";
+  constexpr std::string_view kEnvPrefix = "QUORATE_";
   // Do not warn about these variables. They are not server settings, but are used by the CLI and
   // its child processes.
   std::vector<std::string> names = {"QUORATE_NODES",      "QUORATE_TOKEN",     "QUORATE_USER",
@@ -699,7 +699,7 @@ std::vector<std::string> environment_warnings(const std::vector<std::string>& va
   }
   std::vector<std::string> warnings;
   for (const std::string& variable : variables) {
-    if (!variable.starts_with(kOurs) ||
+    if (!variable.starts_with(kEnvPrefix) ||
         std::find(names.begin(), names.end(), variable) != names.end()) {
       continue;
     }

@@ -22,13 +22,13 @@ constexpr uint64_t kFixedDescriptors = 48;
 uint64_t descriptors_for_files(const Config& config) {
   // Every log segment stays open. So does a file of message bodies, while its space is being freed
   // in the background. This much of each is covered.
-  constexpr uint64_t kCoveredBytes = uint64_t{128} << 30;
+  constexpr uint64_t kAssumedStorageBytes = uint64_t{128} << 30;
   // A group has a partly filled file of message bodies (2), receives a snapshot (2), and reads one
   // for each follower (4) and each backup (8).
-  constexpr uint64_t kPerGroup = 16;
-  const uint64_t segments = kCoveredBytes / std::max<uint64_t>(config.segment_bytes, 1);
-  const uint64_t body_files = 2 * kCoveredBytes / state::SpillArea::kFileBytes;
-  return segments + body_files + kPerGroup * (config.cluster_groups + 1);
+  constexpr uint64_t kDescriptorsPerGroup = 16;
+  const uint64_t segments = kAssumedStorageBytes / std::max<uint64_t>(config.segment_bytes, 1);
+  const uint64_t body_files = 2 * kAssumedStorageBytes / state::SpillArea::kFileBytes;
+  return segments + body_files + kDescriptorsPerGroup * (config.cluster_groups + 1);
 }
 
 }  // namespace
@@ -53,7 +53,8 @@ Result<DescriptorBudget> divide_descriptors(const Config& config,
                  config.io_threads * listener::IoThreads::kDescriptorsPerThread +
                  std::min(descriptors_for_files(config), total / 4);
   // Two nodes have two links while both are dialling.
-  budget.peers = limits::kGreetingLinksMax + std::min<uint64_t>(2 * limits::kNodesMax, total / 16);
+  budget.peers =
+      limits::kHandshakingLinksMax + std::min<uint64_t>(2 * limits::kNodesMax, total / 16);
   const uint64_t clients = total - budget.files - budget.peers;
 
   const bool has_resp = process.has_resp && config.resp_listen.has_value();

@@ -14,12 +14,12 @@ namespace {
 // Free space is only checked periodically. The disk reserve includes this much for writes that are
 // accepted before the next check.
 constexpr uint64_t kWritesInFlightBytes = 64 * 1024 * 1024;
-// The space reserved for the log is at most 1/kLogReserveParts of the disk, which matters on a
+// The space reserved for the log is at most 1/kLogReserveDivisor of the disk, which matters on a
 // small disk.
-constexpr uint64_t kLogReserveParts = 4;
-// A shortage ends only when the free space exceeds the reserve by 1/kHysteresisParts of the
+constexpr uint64_t kLogReserveDivisor = 4;
+// A shortage ends only when the free space exceeds the reserve by 1/kHysteresisDivisor of the
 // reserve, so that the node does not alternate between refusing and accepting writes.
-constexpr uint64_t kHysteresisParts = 8;
+constexpr uint64_t kHysteresisDivisor = 8;
 
 // A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kDiskPollPausePerGroup = Duration::micros(250);
@@ -53,7 +53,7 @@ void DiskMonitor::poll(Instant now) {
   }
   const uint64_t reserve = reserve_bytes(groups, space->total_bytes);
   const uint64_t needed =
-      reserve + (shortage_ == DiskShortage::kHere ? reserve / kHysteresisParts : 0);
+      reserve + (shortage_ == DiskShortage::kHere ? reserve / kHysteresisDivisor : 0);
   if (space->free_bytes < needed) {
     set_shortage(DiskShortage::kHere, space->free_bytes, reserve);
     compact_log(groups, space->free_bytes, now);
@@ -87,7 +87,7 @@ uint64_t DiskMonitor::reserve_bytes(const std::vector<GroupId>& groups, uint64_t
         std::min(bytes - snapshot_bytes[id], deps_.node.storage().retention().live_bytes_of(id));
   }
   const uint64_t log_reserve = 2 * deps_.config.segment_bytes + kWritesInFlightBytes;
-  return std::min(log_reserve, disk_bytes / kLogReserveParts) + largest + growth;
+  return std::min(log_reserve, disk_bytes / kLogReserveDivisor) + largest + growth;
 }
 
 bool DiskMonitor::are_peers_low_on_space(const std::vector<GroupId>& groups) const {

@@ -18,10 +18,10 @@ namespace {
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
 // Commands that drain queues may need a little memory, but help to free more, so they may exceed
-// the memory limit by a reserve. The reserve is 1/kDrainReserveParts of the limit, but at least
+// the memory limit by a reserve. The reserve is 1/kDrainReserveDivisor of the limit, but at least
 // kDrainReserveBytesMin. That minimum covers the writes that may be accepted between two
 // measurements of the memory.
-constexpr uint64_t kDrainReserveParts = 8;
+constexpr uint64_t kDrainReserveDivisor = 8;
 constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 
 // One poll evicts at most this many bytes. If the limit was set too low by mistake, the operator
@@ -31,26 +31,27 @@ constexpr Duration kShrinkTimeout = Duration::seconds(2);
 constexpr Duration kConfirmationLifetime = Duration::seconds(1);
 // The time that the other nodes need to notice a new memory limit, and to report whether they
 // exceed it.
-constexpr Duration kLimitSpreadTime = Duration::millis(500);
+constexpr Duration kLimitPropagationDelay = Duration::millis(500);
 constexpr Duration kEvictionLogInterval = Duration::seconds(60);
 
 // The name under which the meta group stores the memory limit, as a decimal number.
-constexpr char kLimitObject[] = "maxmemory";
+constexpr char kLimitObjectName[] = "maxmemory";
 
 // Returns the command that stores the memory limit in the meta group. `found` is the result of
 // looking up the stored limit.
 Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
   if (found.status().code() == Code::kNotFound) {
     return meta::Command(
-        meta::CreateObject{state::ServiceId::kNode, kLimitObject, 1, std::to_string(bytes)});
+        meta::CreateObject{state::ServiceId::kNode, kLimitObjectName, 1, std::to_string(bytes)});
   }
   RETURN_IF_ERROR(found);
   const auto* const stored = std::get_if<meta::ObjectFound>(&*found);
   if (stored == nullptr) {
     return Status(Code::kCorrupted, "unexpected response type");
   }
-  return meta::Command(meta::ChangeObject{state::ServiceId::kNode, kLimitObject, stored->object.id,
-                                          stored->object.options, std::to_string(bytes)});
+  return meta::Command(meta::ChangeObject{state::ServiceId::kNode, kLimitObjectName,
+                                          stored->object.id, stored->object.options,
+                                          std::to_string(bytes)});
 }
 
 }  // namespace
@@ -101,7 +102,7 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
     }
     done(stored.status());
   };
-  meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+  meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObjectName}, {},
               [this, alive, bytes, on_stored = std::move(on_stored)](
                   const meta::Answer& found, const state::AnswerOrigin&) mutable {
                 const Result<meta::Command> command = limit_command(found, bytes);
@@ -118,7 +119,7 @@ void MemoryMonitor::update_limit() {
   const auto* const catalogue = state::machine_cast<meta::State>(view.machine);
   if (catalogue != nullptr && view.origin.index >= cluster_limit_index_) {
     const std::optional<meta::CatalogObject> object =
-        catalogue->object(state::ServiceId::kNode, kLimitObject);
+        catalogue->object(state::ServiceId::kNode, kLimitObjectName);
     if (!object.has_value() || !parse_whole_number(object->options, cluster_limit_)) {
       cluster_limit_ = 0;
     }
@@ -130,7 +131,7 @@ void MemoryMonitor::update_limit() {
     return;
   }
   if (before != 0 && limit > before) {
-    peers_are_stale_until_ = now_ + kLimitSpreadTime;
+    peers_are_stale_until_ = now_ + kLimitPropagationDelay;
   }
   const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "configuration";
   if (limit == requested_limit) {
@@ -150,7 +151,7 @@ void MemoryMonitor::update_limit() {
 bool MemoryMonitor::confirm_limit() {
   if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
       !std::exchange(is_confirming_, true)) {
-    meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+    meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObjectName}, {},
                 lifetime_.guard([this, requested_at = now_](const meta::Answer& found,
                                                             const state::AnswerOrigin& origin) {
                   is_confirming_ = false;
@@ -245,10 +246,10 @@ void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
 // delayed, not rejected.
 node::HeartbeatReport::MemoryPressure MemoryMonitor::local_pressure() const {
   const uint64_t unevictable = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
-  const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
+  const uint64_t reserve = std::max(bytes_max_ / kDrainReserveDivisor, kDrainReserveBytesMin);
   node::Node::ServiceSet services;
   for (size_t number = 0; unevictable > bytes_max_ && number < services.size(); ++number) {
-    services.set(number, usage_.used_by_service[number] > bytes_max_ / kReservedParts);
+    services.set(number, usage_.used_by_service[number] > bytes_max_ / kSmallServiceDivisor);
   }
   return {services.to_ullong(), unevictable <= bytes_max_ + reserve};
 }

@@ -28,9 +28,9 @@ namespace quorate::server {
 
 class MemoryMonitor {
  public:
-  // A service that uses at most 1/kReservedParts of the limit may grow even while the limit is
-  // exceeded.
-  static constexpr uint64_t kReservedParts = 16;
+  // A service that uses at most 1/kSmallServiceDivisor of the limit may grow even while the limit
+  // is exceeded.
+  static constexpr uint64_t kSmallServiceDivisor = 16;
 
   struct Dependencies {
     node::Node& node;

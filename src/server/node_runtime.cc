@@ -68,7 +68,7 @@ constexpr Duration kDropLogInterval = Duration::seconds(10);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
 // stop_timeout is left for requests in progress.
-constexpr Duration kHandOverMax = Duration::seconds(3);
+constexpr Duration kLeaderHandoverTimeout = Duration::seconds(3);
 
 wal::SyncPolicy sync_policy(const std::string& word) {
   if (word == "interval") {
@@ -375,9 +375,9 @@ Status NodeRuntime::open_node() {
                                          RedisLink::Environment{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
   open_console();
-  console_->set_handler(kAsksForBackup,
+  console_->set_handler(kBackupRequestTag,
                         std::bind_front(&Backups::handle_peer_request, backups_.get()));
-  console_->set_handler(kAsksForSkipVote,
+  console_->set_handler(kSkipVoteRequestTag,
                         std::bind_front(&SkipVoting::handle_peer_request, skip_votes_.get()));
   admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
@@ -521,7 +521,7 @@ void NodeRuntime::open_console() {
       NodeMetricsSampler::Dependencies{clock_, *disk_, *node_, admin_->lag(), *long_commands_,
                                        metrics_, router_, kVersion},
       *loop_, *admin_, services_->apis());
-  console_->set_handler(kAsksForReplyPiece, [this](std::string_view request) {
+  console_->set_handler(kReplyPieceRequestTag, [this](std::string_view request) {
     return large_replies_->read_piece(request.substr(1));
   });
 }
@@ -532,7 +532,7 @@ void NodeRuntime::register_machines() {
   const auto ask_peer = [this](NodeId peer, std::string_view request,
                                UniqueFunction<void(std::string_view)> done) {
     node_->dispatcher().query_node(
-        peer, std::string(1, static_cast<char>(kAsksForReplyPiece)).append(request),
+        peer, std::string(1, static_cast<char>(kReplyPieceRequestTag)).append(request),
         resp::LargeReplies::kIdleTimeout,
         [done = std::move(done)](const Status&, std::string_view response) mutable {
           done(response);
@@ -659,7 +659,7 @@ void NodeRuntime::poll_health() {
   }
   if (options_.stops_on_failure && !stopping_ && placement_->may_exit()) {
     record_removal(config_, log_);
-    stop(PeerShutdown::kStopToo);
+    stop(PeerShutdown::kAlsoStopping);
   }
   if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_logged_) {
     diverged_logged_ = diverged;
@@ -808,7 +808,7 @@ void NodeRuntime::stop(PeerShutdown peer_shutdown) {
     return;
   }
   stopping_ = true;
-  transfers_leadership_ = peer_shutdown == PeerShutdown::kGoOn;
+  transfers_leadership_ = peer_shutdown == PeerShutdown::kKeepRunning;
   admin_->begin_stop();
   log_.info("stop", {{"leads", node_->replicas().leader_count()}});
   const Instant now = clock_.now();
@@ -818,9 +818,10 @@ void NodeRuntime::stop(PeerShutdown peer_shutdown) {
     loop_->stop();
   });
   caches_->save_all();
-  save_until_ = std::min(deadline, now + kHandOverMax);
-  finish_stop(peer_shutdown == PeerShutdown::kStopToo ? now
-                                                      : std::min(deadline, now + kHandOverMax));
+  save_until_ = std::min(deadline, now + kLeaderHandoverTimeout);
+  finish_stop(peer_shutdown == PeerShutdown::kAlsoStopping
+                  ? now
+                  : std::min(deadline, now + kLeaderHandoverTimeout));
 }
 
 bool NodeRuntime::can_transfer_leadership() const {

@@ -88,11 +88,11 @@ class NodeRuntime {
   // Runs the event loop until stop() has finished or loop().stop() is called. See also
   // Options::stops_on_failure.
   void run() { loop_->run(); }
-  enum class PeerShutdown { kGoOn, kStopToo };
+  enum class PeerShutdown { kKeepRunning, kAlsoStopping };
   // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
   // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
   // stops at once.
-  void stop(PeerShutdown peer_shutdown = PeerShutdown::kGoOn);
+  void stop(PeerShutdown peer_shutdown = PeerShutdown::kKeepRunning);
   // Reloads the TLS certificate, its key and the CA certificate, and logs the result. If loading
   // fails, the previous certificates and key stay in use. Open connections are not affected. The
   // node also reloads these files automatically when they change.

@@ -78,12 +78,12 @@ std::vector<NodeId> siblings_of(const Config& process_config, const meta::Cluste
   for (uint32_t at = 0; process_config.processes > 1 && at < process_config.processes; ++at) {
     const uint32_t first_id =
         process_config.node % limits::kProcessNumberStep + at * limits::kProcessNumberStep;
-    if (first_id == process_config.node % kRejoinStep) {
+    if (first_id == process_config.node % kRejoinNodeIdStep) {
       continue;
     }
     NodeId& sibling = siblings.emplace_back(first_id);
     for (size_t i = 0; map != nullptr && i < map->nodes.size(); ++i) {
-      if (map->nodes[i].id.value() % kRejoinStep == first_id) {
+      if (map->nodes[i].id.value() % kRejoinNodeIdStep == first_id) {
         sibling = std::max(sibling, map->nodes[i].id);
       }
     }
@@ -128,7 +128,7 @@ Status check_process_directories(const Config& machine_config) {
 
 // Merges the Prometheus metrics of several nodes, and adds a label "node" to each series. The
 // format requires the series of a family to be adjacent, after its HELP and TYPE lines.
-std::string merge_metrics(const std::vector<MetricsOfNode>& all) {
+std::string merge_metrics(const std::vector<NodeMetricsText>& all) {
   std::map<std::string, std::string> families;  // keyed by the HELP line
   for (const auto& [node, text] : all) {
     const std::string label = "node=\"" + std::to_string(node.value()) + "\"";

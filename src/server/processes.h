@@ -10,8 +10,8 @@
 // in two of them.
 //
 // Node ids are never reused. So if node 1002 was removed and its directory deleted, that process
-// joins again as node 1002 + kRejoinStep, at the same port. Its directory is then data/process-65,
-// because the directory number follows from the node id.
+// joins again as node 1002 + kRejoinNodeIdStep, at the same port. Its directory is then
+// data/process-65, because the directory number follows from the node id.
 #pragma once
 
 #include <string>
@@ -26,7 +26,7 @@
 
 namespace quorate::server {
 
-inline constexpr uint32_t kRejoinStep = limits::kProcessesMax * limits::kProcessNumberStep;
+inline constexpr uint32_t kRejoinNodeIdStep = limits::kProcessesMax * limits::kProcessNumberStep;
 
 // A machine's server processes share one configuration. This derives the settings of one of them,
 // such as its node id, Raft port and data directory. `process` counts from 0.
@@ -49,12 +49,12 @@ void record_removal(const Config& process_config, const Logger& log);
 // Fails if the data directory has data for more processes than the setting `processes` would start.
 [[nodiscard]] Status check_process_directories(const Config& machine_config);
 
-struct MetricsOfNode {
+struct NodeMetricsText {
   NodeId node;
   std::string text;
 };
 // Merges the Prometheus metrics of several processes into one text, adding the label `node` to each
 // series.
-[[nodiscard]] std::string merge_metrics(const std::vector<MetricsOfNode>& all);
+[[nodiscard]] std::string merge_metrics(const std::vector<NodeMetricsText>& all);
 
 }  // namespace quorate::server

@@ -47,18 +47,18 @@ std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status) {
 }
 
 std::string format_groups(const std::vector<GroupId>& groups) {
-  constexpr size_t kListed = 8;
+  constexpr size_t kRiskyGroupsListedMax = 8;
   std::string text;
-  for (size_t at = 0; at < groups.size() && at < kListed; ++at) {
+  for (size_t at = 0; at < groups.size() && at < kRiskyGroupsListedMax; ++at) {
     if (at != 0) {
       text += ",";
     }
     text += std::to_string(groups[at].value());
   }
-  if (groups.size() <= kListed) {
+  if (groups.size() <= kRiskyGroupsListedMax) {
     return text;
   }
-  return text + " and " + std::to_string(groups.size() - kListed) + " more";
+  return text + " and " + std::to_string(groups.size() - kRiskyGroupsListedMax) + " more";
 }
 
 }  // namespace quorate::server

@@ -61,7 +61,7 @@ std::string handle_interrupt(resp::Context& context, std::string_view command) {
   std::string response;
   if (const std::optional<uint64_t> count = resp::interrupt_for_peer(context, command)) {
     Writer writer(response);
-    writer.u8(kAsksForInterrupt);
+    writer.u8(kInterruptRequestTag);
     writer.varint(*count);
   }
   return response;
@@ -128,7 +128,7 @@ bool RespTopology::leads(GroupId id) {
 // request and returns unrelated data, so a response that does not begin with "id=" is discarded.
 void RespTopology::request_client_list(NodeId node, UniqueFunction<void(std::string_view)> done) {
   node_.dispatcher().query_node(
-      node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),
+      node, std::string(1, static_cast<char>(kClientsRequestTag)), Duration::seconds(1),
       [done = std::move(done)](const Status& status, std::string_view lines) mutable {
         done(status.ok() && lines.starts_with("id=") ? lines : "");
       });
@@ -166,7 +166,7 @@ void RespTopology::broadcast(std::string_view request, bool first_response_only,
 }
 
 void RespTopology::request_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) {
-  std::string request(1, static_cast<char>(kAsksForCursor));
+  std::string request(1, static_cast<char>(kCursorRequestTag));
   Writer(request).u64(cursor);
   broadcast(request, true,
             [done = std::move(done)](const std::vector<Response>& responses) mutable {
@@ -177,7 +177,7 @@ void RespTopology::request_cursor(uint64_t cursor, UniqueFunction<void(std::stri
 // Collects the Sentinel addresses of the other nodes. A machine may run several nodes, as processes
 // that share one port, so duplicate addresses are dropped.
 void RespTopology::request_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) {
-  broadcast(std::string(1, static_cast<char>(kAsksForSentinel)), false,
+  broadcast(std::string(1, static_cast<char>(kSentinelRequestTag)), false,
             [this, done = std::move(done)](const std::vector<Response>& responses) mutable {
               std::set<std::string> seen = {sentinel_address_};
               std::vector<resp::NodeView> found;
@@ -193,14 +193,14 @@ void RespTopology::request_sentinels(UniqueFunction<void(std::vector<resp::NodeV
 }
 
 void RespTopology::pause_others(Duration time, bool pauses_reads, UniqueFunction<void(bool)> done) {
-  std::string request(1, static_cast<char>(kAsksForPause));
+  std::string request(1, static_cast<char>(kPauseRequestTag));
   Writer writer(request);
   writer.varint(static_cast<uint64_t>(time.millis()));
   writer.u8(pauses_reads ? 1 : 0);
   broadcast(request, false,
             [done = std::move(done)](const std::vector<Response>& responses) mutable {
               done(std::ranges::all_of(responses, [](const Response& response) {
-                return response.text == std::string(1, static_cast<char>(kAsksForPause));
+                return response.text == std::string(1, static_cast<char>(kPauseRequestTag));
               }));
             });
 }
@@ -208,11 +208,11 @@ void RespTopology::pause_others(Duration time, bool pauses_reads, UniqueFunction
 void RespTopology::interrupt_clients(NodeId node, std::string_view command,
                                      UniqueFunction<void(std::optional<uint64_t>)> done) {
   node_.dispatcher().query_node(
-      node, std::string(1, static_cast<char>(kAsksForInterrupt)).append(command),
+      node, std::string(1, static_cast<char>(kInterruptRequestTag)).append(command),
       Duration::seconds(5),
       [done = std::move(done)](const Status&, std::string_view response) mutable {
         Reader reader(response);
-        const bool has_expected_kind = reader.u8() == kAsksForInterrupt;
+        const bool has_expected_kind = reader.u8() == kInterruptRequestTag;
         const uint64_t count = reader.varint();
         done(has_expected_kind && reader.done() ? std::optional(count) : std::nullopt);
       });
@@ -222,11 +222,11 @@ std::string RespTopology::handle_peer_request(resp::Frontend& frontend,
                                               std::string_view request) const {
   Reader reader(request);
   switch (reader.u8()) {
-    case kAsksForClients: return frontend.list_clients();
-    case kAsksForCursor: return frontend.find_cursor(reader.u64());
-    case kAsksForSentinel: return sentinel_address_;
-    case kAsksForSlowLog: return slowest_as_json(frontend.context().slow_log);
-    case kAsksForInterrupt: return handle_interrupt(frontend.context(), request.substr(1));
+    case kClientsRequestTag: return frontend.list_clients();
+    case kCursorRequestTag: return frontend.find_cursor(reader.u64());
+    case kSentinelRequestTag: return sentinel_address_;
+    case kSlowLogRequestTag: return slowest_as_json(frontend.context().slow_log);
+    case kInterruptRequestTag: return handle_interrupt(frontend.context(), request.substr(1));
     default: break;
   }
   const uint64_t millis = reader.varint();
@@ -235,7 +235,7 @@ std::string RespTopology::handle_peer_request(resp::Frontend& frontend,
     return "";
   }
   frontend.context().pause.set(Duration::millis(static_cast<int64_t>(millis)), pauses_reads);
-  return std::string(1, static_cast<char>(kAsksForPause));
+  return std::string(1, static_cast<char>(kPauseRequestTag));
 }
 
 }  // namespace quorate::server

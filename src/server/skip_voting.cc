@@ -43,7 +43,7 @@ void SkipVoting::begin_round(const node::CommandId& command) {
   round->votes[node_.id()] = vote_on(command);
   rounds_[command.group] = round;
   for (const NodeId other : others) {
-    node_.dispatcher().query_node(other, static_cast<char>(kAsksForSkipVote) + command.text(),
+    node_.dispatcher().query_node(other, static_cast<char>(kSkipVoteRequestTag) + command.text(),
                                   kTimeout,
                                   [round, other](const Status& status, std::string_view response) {
                                     round->votes[other] = decode_vote(status, response);
@@ -95,7 +95,7 @@ SkipVoting::Vote SkipVoting::vote_on(const node::CommandId& command) const {
 std::string SkipVoting::handle_peer_request(std::string_view request) const {
   const std::optional<node::CommandId> command = node::CommandId::parse(request.substr(1));
   const Vote vote = command ? vote_on(*command) : Vote{.reason = "cannot decode the request"};
-  return std::string{static_cast<char>(kAsksForSkipVote), static_cast<char>(vote.kind)} +
+  return std::string{static_cast<char>(kSkipVoteRequestTag), static_cast<char>(vote.kind)} +
          vote.reason;
 }
 
@@ -104,7 +104,7 @@ SkipVoting::Vote SkipVoting::decode_vote(const Status& status, std::string_view 
     return {.reason = "does not respond"};
   }
   Reader reader(response);
-  const bool is_vote = reader.u8() == kAsksForSkipVote;
+  const bool is_vote = reader.u8() == kSkipVoteRequestTag;
   const Vote vote{static_cast<Vote::Kind>(reader.u8()), std::string(reader.rest())};
   const bool is_valid = is_vote && reader.ok() && vote.kind <= Vote::Kind::kHasSkipped &&
                         (vote.kind == Vote::Kind::kRefuses || vote.reason.empty());

@@ -7,8 +7,8 @@
 // acknowledged the command or later ones. The replica also skips the command if any member reports
 // that such a vote has already succeeded.
 //
-//   request  = kAsksForSkipVote, the text of the CommandId
-//   response = kAsksForSkipVote, Vote::Kind u8, the reason for a refusal
+//   request  = kSkipVoteRequestTag, the text of the CommandId
+//   response = kSkipVoteRequestTag, Vote::Kind u8, the reason for a refusal
 #pragma once
 
 #include <cstdint>

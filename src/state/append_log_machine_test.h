@@ -55,7 +55,7 @@ class AppendLogMachine {
     if (command == "full" && count_ % 2 == 1) {
       return Status(Code::kResourceExhausted, "full for now");
     }
-    return Answer(command == "long" ? std::string(limits::kSessionAnswerBytesMax + 1, 'x')
+    return Answer(command == "long" ? std::string(limits::kSessionResponseBytesMax + 1, 'x')
                                     : std::to_string(count_) + ":" + std::string(command));
   }
   [[nodiscard]] Answer query(Query, Stamp) const {
@@ -73,7 +73,7 @@ class AppendLogMachine {
     return Status::success();
   }
   [[nodiscard]] uint64_t steps() const {
-    return table_.steps() + slow_calls_ * kEntryOwnStepsMax / 2;
+    return table_.steps() + slow_calls_ * kEntryOwnServiceStepsMax / 2;
   }
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const { table_.check_invariants(); }

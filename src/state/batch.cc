@@ -25,11 +25,11 @@ static_assert(kServicesMax == kServiceMask + 1);
 // The first byte of a command that the leader logs in place of the client's request, such as the
 // effects of a script ("stand-in" in batch.h). A hash of the original request follows. No ordinary
 // command starts with this byte.
-constexpr char kStandInMark = '\xfd';
+constexpr char kStandInTag = '\xfd';
 constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 
 bool is_substitute(std::string_view body) {
-  return body.size() >= kStandInBytes && body.front() == kStandInMark;
+  return body.size() >= kStandInBytes && body.front() == kStandInTag;
 }
 
 }  // namespace
@@ -152,7 +152,7 @@ uint64_t fingerprint_of(const BatchCommand& command) {
 }
 
 std::string begin_substitute(const BatchCommand& original) {
-  std::string bytes(1, kStandInMark);
+  std::string bytes(1, kStandInTag);
   Writer(bytes).u64(fingerprint_of(original));
   return bytes;
 }

@@ -37,10 +37,10 @@ class Decimal {
 // Parses an integer in canonical form: no plus sign, spaces or leading zeros. Returns false if the
 // text is invalid or out of range.
 [[nodiscard]] bool parse_int64(std::string_view text, int64_t& value);
-inline constexpr std::string_view kNotWhole = "value is not an integer or out of range";
+inline constexpr std::string_view kNotAnIntegerError = "value is not an integer or out of range";
 // Returns the integer in `text` plus `delta`. All failures have the code kPreconditionFailed. If
 // `text` is not an integer, the message is `error`. An overflow gives the same message as in Redis.
 [[nodiscard]] Result<int64_t> add_to_integer_text(std::string_view text, int64_t delta,
-                                                  std::string_view error = kNotWhole);
+                                                  std::string_view error = kNotAnIntegerError);
 
 }  // namespace quorate::state

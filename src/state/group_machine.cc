@@ -18,11 +18,11 @@ namespace {
 
 constexpr std::string_view kMagic = "QGM1";
 constexpr uint8_t kSessionsPart = static_cast<uint8_t>(ServiceId::kNode);
-constexpr uint8_t kEndMark = 0xff;
+constexpr uint8_t kEndOfSnapshotTag = 0xff;
 constexpr size_t kFrameHeaderBytes = sizeof(uint8_t) + sizeof(uint32_t);
 constexpr size_t kEndBytes = sizeof(uint8_t) + sizeof(uint64_t);
 // The answer buffer is reused for the next command, unless it has grown beyond this size.
-constexpr size_t kAnswerKeptBytesMax = 1024 * 1024;
+constexpr size_t kAnswerBufferBytesMax = 1024 * 1024;
 
 std::string format_too_new_message(uint8_t needed_level, uint8_t supported_level) {
   return "it needs format level " + std::to_string(needed_level) +
@@ -54,7 +54,7 @@ class GroupSnapshotSource final : public SnapshotSource {
     }
     if (at_ == sections_.size() && !ended_) {
       Writer writer(out);
-      writer.u8(kEndMark);
+      writer.u8(kEndOfSnapshotTag);
       writer.u64(digest_);
       ended_ = true;
     }
@@ -124,13 +124,13 @@ class GroupMachine::Prefetcher {
   // Must be called just before the command at position `ordinal` in the entry is applied.
   void advance_to(size_t ordinal) {
     BatchCommand command;
-    while (prefetched_count_ < ordinal + kFar && reader_.next(command)) {
+    while (prefetched_count_ < ordinal + kFarPrefetchGap && reader_.next(command)) {
       const AnyMachine* const machine = group_.service(command.service);
-      hints_[prefetched_count_++ % kFar] = {
+      hints_[prefetched_count_++ % kFarPrefetchGap] = {
           machine, machine == nullptr ? 0 : machine->prefetch(command.body)};
     }
-    for (; done_ < prefetched_count_ && done_ < ordinal + kNear; ++done_) {
-      const PrefetchHint& hint = hints_[done_ % kFar];
+    for (; done_ < prefetched_count_ && done_ < ordinal + kNearPrefetchGap; ++done_) {
+      const PrefetchHint& hint = hints_[done_ % kFarPrefetchGap];
       if (hint.machine != nullptr && hint.number != 0) {
         hint.machine->prefetch_more(hint.number);
       }
@@ -138,15 +138,15 @@ class GroupMachine::Prefetcher {
   }
 
  private:
-  static constexpr size_t kNear = 4;
-  static constexpr size_t kFar = 8;
+  static constexpr size_t kNearPrefetchGap = 4;
+  static constexpr size_t kFarPrefetchGap = 8;
   struct PrefetchHint {
     const AnyMachine* machine;
     uint64_t number;
   };
   const GroupMachine& group_;
   BatchReader reader_;
-  std::array<PrefetchHint, kFar> hints_;  // for the commands [done_, begun_)
+  std::array<PrefetchHint, kFarPrefetchGap> hints_;  // for the commands [done_, begun_)
   size_t prefetched_count_ = 0;
   size_t done_ = 0;
 };
@@ -230,7 +230,7 @@ Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyCont
   last_entry_ = entry_context.index;
   last_entry_steps_ = std::exchange(entry_steps_, 0);
   service_steps_ = {};
-  if (answer_.capacity() > kAnswerKeptBytesMax) {
+  if (answer_.capacity() > kAnswerBufferBytesMax) {
     std::string().swap(answer_);
   }
   if (!reader.ok()) {
@@ -282,12 +282,12 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
 // from expensive ones (kv/machine/key_store.h). The cache's commands cost nothing, and their
 // senders rely on every logged command taking effect.
 bool GroupMachine::is_entry_full(ServiceId service) const {
-  if (entry_steps_ <= kEntryOwnStepsMax || service == ServiceId::kCache) {
+  if (entry_steps_ <= kEntryOwnServiceStepsMax || service == ServiceId::kCache) {
     return false;
   }
   const uint64_t own = service_steps_[static_cast<size_t>(service)];
-  return (own > kEntryOwnStepsMax && service != ServiceId::kKv) ||
-         entry_steps_ - own > kEntryOtherStepsMax;
+  return (own > kEntryOwnServiceStepsMax && service != ServiceId::kKv) ||
+         entry_steps_ - own > kEntryOtherServicesStepsMax;
 }
 
 Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyContext& context,
@@ -445,7 +445,7 @@ Stamp GroupMachine::next_due() const {
 Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbeats, uint8_t level,
                                         BatchWriter& batch) const {
   // The leader asks again at this interval until the upgrade is finalized.
-  constexpr Duration kUpgradePause = Duration::seconds(1);
+  constexpr Duration kUpgradeRetryInterval = Duration::seconds(1);
   Duration pause = Duration::seconds(3'600);
   if (sessions_.next_due() <= now) {
     const std::string body = sessions_.due_command(now);
@@ -472,7 +472,8 @@ Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbea
     if (step.command.empty()) {
       pause = std::min(pause, step.pause);
     } else if (step.level > level) {
-      pause = std::min({pause, kUpgradePause, step.pause > Duration() ? step.pause : pause});
+      pause =
+          std::min({pause, kUpgradeRetryInterval, step.pause > Duration() ? step.pause : pause});
     } else {
       batch.add(
           {.service = static_cast<ServiceId>(number), .body = step.command, .level = step.level});
@@ -572,7 +573,7 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   size_t whole = kFrameHeaderBytes;
   if (!restore_.magic_seen) {
     whole = kMagic.size() + sizeof(level_);
-  } else if (tag == kEndMark) {
+  } else if (tag == kEndOfSnapshotTag) {
     whole = kEndBytes;
   }
   const size_t taken = std::min(whole - pending.size(), piece.size());
@@ -597,7 +598,7 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   }
   Reader reader(header);
   reader.u8();
-  if (tag == kEndMark) {
+  if (tag == kEndOfSnapshotTag) {
     restore_.ended = true;
     restore_.digest = reader.u64();
     return Status::success();

@@ -13,7 +13,8 @@
 //   4. A request with an outdated epoch (routing.h) is refused, and that refusal is not stored.
 //   5. No command needs more than kCommandWorkMax table lookups and cursor steps
 //      (see check_invariants()).
-//   6. Once an entry has used up its budget (kEntryOwnStepsMax), further commands are refused as
+//   6. Once an entry has used up its budget (kEntryOwnServiceStepsMax), further commands are
+//   refused as
 //      overloaded. The first command always runs.
 //
 // Snapshot image: the magic "QGM1"; the highest format level applied, u8; frames (service u8,

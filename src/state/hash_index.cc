@@ -8,15 +8,16 @@
 namespace quorate::state {
 namespace {
 
-constexpr uint64_t kLows = 0x0101010101010101;
-constexpr uint64_t kSevens = 0x7f7f7f7f7f7f7f7f;
+constexpr uint64_t kLowBitOfEachByte = 0x0101010101010101;
+constexpr uint64_t kLow7BitsOfEachByte = 0x7f7f7f7f7f7f7f7f;
 
 // Compares the eight bytes of `word` with `tag`, and returns a mask with the high bit set in each
 // matching byte. The well-known shorter bit trick has false positives: with `tag` 1, it could match
 // a free slot (tag 0), and the caller would follow that slot's dangling reference.
 uint64_t match_tag(uint64_t word, uint8_t tag) {
-  const uint64_t differing = word ^ (kLows * tag);
-  return ~(((differing & kSevens) + kSevens) | differing | kSevens);
+  const uint64_t differing = word ^ (kLowBitOfEachByte * tag);
+  return ~(((differing & kLow7BitsOfEachByte) + kLow7BitsOfEachByte) | differing |
+           kLow7BitsOfEachByte);
 }
 
 // Packs the high bits of the eight bytes into the lowest eight bits.
@@ -27,9 +28,9 @@ uint32_t pack_high_bits(uint64_t high_bits) {
 }  // namespace
 
 HashIndex::Bucket& HashIndex::Buckets::allocate(size_t number) {
-  if (number / kPerSegment >= segments_.size()) {
-    ASSERT(number / kPerSegment == segments_.size());
-    segments_.emplace_back(new Bucket[kPerSegment]);
+  if (number / kBucketsPerSegment >= segments_.size()) {
+    ASSERT(number / kBucketsPerSegment == segments_.size());
+    segments_.emplace_back(new Bucket[kBucketsPerSegment]);
   }
   Bucket& bucket = at(number);
   std::memset(&bucket, 0, sizeof(bucket));
@@ -37,7 +38,7 @@ HashIndex::Bucket& HashIndex::Buckets::allocate(size_t number) {
 }
 
 void HashIndex::Buckets::shrink(size_t count) {
-  while (segments_.size() * kPerSegment >= count + 2 * kPerSegment) {
+  while (segments_.size() * kBucketsPerSegment >= count + 2 * kBucketsPerSegment) {
     segments_.pop_back();
   }
 }

@@ -70,19 +70,21 @@ class HashIndex {
   // An array of buckets that grows without moving.
   class Buckets {
    public:
-    Bucket& at(size_t number) { return segments_[number / kPerSegment][number % kPerSegment]; }
+    Bucket& at(size_t number) {
+      return segments_[number / kBucketsPerSegment][number % kBucketsPerSegment];
+    }
     const Bucket& at(size_t number) const {
-      return segments_[number / kPerSegment][number % kPerSegment];
+      return segments_[number / kBucketsPerSegment][number % kBucketsPerSegment];
     }
     void prefetch() const { prefetch_address(segments_.data()); }
     // Allocates the bucket if necessary, and clears it.
     Bucket& allocate(size_t number);
     // Frees the memory segments that the first `count` buckets do not need, but keeps one spare.
     void shrink(size_t count);
-    [[nodiscard]] size_t memory_bytes() const { return segments_.size() * kPerSegment * 64; }
+    [[nodiscard]] size_t memory_bytes() const { return segments_.size() * kBucketsPerSegment * 64; }
 
    private:
-    static constexpr size_t kPerSegment = 512;
+    static constexpr size_t kBucketsPerSegment = 512;
     std::vector<std::unique_ptr<Bucket[]>> segments_;
   };
 

@@ -9,7 +9,7 @@ namespace quorate::state {
 
 void LeaseHeartbeats::begin(Instant now) {
   last_heartbeats_.clear();
-  prune_threshold_ = kForgetFrom;
+  prune_threshold_ = kPruneThresholdMin;
   silence_floor_ = now;
   last_tick_at_ = now;
 }
@@ -24,7 +24,7 @@ void LeaseHeartbeats::tick(Instant now) {
 }
 
 void LeaseHeartbeats::record_heartbeat(ServiceId service, std::string_view subject, Instant now,
-                                       const IsThere& is_there) {
+                                       const LeaseExists& is_there) {
   if (MUTANT(heartbeats_unheard)) {
     return;
   }
@@ -38,7 +38,7 @@ void LeaseHeartbeats::record_heartbeat(ServiceId service, std::string_view subje
     std::erase_if(last_heartbeats_, [&](const auto& entry) {
       return !is_there(entry.first.first, entry.first.second);
     });
-    prune_threshold_ = std::max(kForgetFrom, 2 * last_heartbeats_.size());
+    prune_threshold_ = std::max(kPruneThresholdMin, 2 * last_heartbeats_.size());
   }
 }
 

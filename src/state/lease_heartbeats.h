@@ -26,7 +26,7 @@ namespace quorate::state {
 
 class LeaseHeartbeats {
  public:
-  using IsThere = std::function<bool(ServiceId, std::string_view)>;
+  using LeaseExists = std::function<bool(ServiceId, std::string_view)>;
 
   // Call begin() when this replica becomes the leader, and end() when it loses the leadership.
   void begin(Instant now);
@@ -38,7 +38,7 @@ class LeaseHeartbeats {
   // Records a heartbeat for the lease named `subject`. To bound memory, the map is pruned whenever
   // it has doubled in size: leases for which `is_there` returns false are dropped.
   void record_heartbeat(ServiceId service, std::string_view subject, Instant now,
-                        const IsThere& is_there);
+                        const LeaseExists& is_there);
 
   // Returns the time since the subject's last heartbeat, or since begin() if there was none.
   [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;
@@ -56,11 +56,11 @@ class LeaseHeartbeats {
       return std::string_view(left.second) < std::string_view(right.second);
     }
   };
-  static constexpr size_t kForgetFrom = 1'024;
+  static constexpr size_t kPruneThresholdMin = 1'024;
   static constexpr Duration kStallThreshold = Duration::seconds(1);
 
   std::map<Key, Instant, KeyOrder> last_heartbeats_;
-  size_t prune_threshold_ = kForgetFrom;
+  size_t prune_threshold_ = kPruneThresholdMin;
   Instant silence_floor_;  // silence is counted from this time at the earliest
   Instant last_tick_at_;
 };

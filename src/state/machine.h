@@ -78,8 +78,8 @@ inline constexpr uint64_t kCommandWorkMax = 500'000;
 // first is for the command's own service. The second is for all other services together, and is
 // larger, so that an overloaded service rarely affects the others. Both are part of the log's
 // format.
-inline constexpr uint64_t kEntryOwnStepsMax = 5'000'000;
-inline constexpr uint64_t kEntryOtherStepsMax = 20'000'000;
+inline constexpr uint64_t kEntryOwnServiceStepsMax = 5'000'000;
+inline constexpr uint64_t kEntryOtherServicesStepsMax = 20'000'000;
 
 // Lets the event loop run in the middle of a long command. The command calls maybe_yield() after
 // each small amount of work. The call may suspend the command while the loop serves other groups;
@@ -252,8 +252,8 @@ class AnyMachine {
   // A running total of the table lookups and cursor steps of all commands and queries; see
   // kCommandWorkMax.
   [[nodiscard]] virtual uint64_t work() const { return 0; }
-  // A running total of the estimated processor time; see kEntryOwnStepsMax. Queries may add to it,
-  // but the amount that apply() adds must be the same on every replica and in every release.
+  // A running total of the estimated processor time; see kEntryOwnServiceStepsMax. Queries may add
+  // to it, but the amount that apply() adds must be the same on every replica and in every release.
   [[nodiscard]] virtual uint64_t steps() const = 0;
   // Returns the current settings version (epoch) of the given object, such as a keyspace. Requests
   // routed with a different version are rejected; see routing.h.

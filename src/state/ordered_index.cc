@@ -37,19 +37,19 @@ size_t common_prefix(std::string_view a, std::string_view b) {
 // the previous one. This search has two rounds of independent comparisons, and no branch to
 // mispredict. A position beyond the end reads the last number. REQUIRES: count < 64.
 size_t count_below(const uint32_t* numbers, size_t count, uint64_t limit) {
-  constexpr size_t kWays = 8;
+  constexpr size_t kSearchFanout = 8;
   if (count == 0) {
     return 0;
   }
   const auto probe = [=](size_t first, size_t stride) {
     size_t below = 0;
 #pragma GCC unroll 8
-    for (size_t way = 1; way < kWays; ++way) {
+    for (size_t way = 1; way < kSearchFanout; ++way) {
       below += size_t{numbers[std::min(first + way * stride, count) - 1] < limit};
     }
     return first + below * stride;
   };
-  return std::min(probe(probe(0, kWays), 1), count);
+  return std::min(probe(probe(0, kSearchFanout), 1), count);
 }
 
 }  // namespace
@@ -395,7 +395,7 @@ void OrderedIndex::erase_from(Node& node, std::span<const Ref>& refs, uint64_t p
   const size_t size_before = size_;
   erase_from(*current.children[child], refs, positions / kSlots, fences_of(current, child, fences));
   current.sizes[child] -= static_cast<uint32_t>(size_before - size_);
-  if (current.children[child]->count < kMergeBelow && current.count > 0) {
+  if (current.children[child]->count < kMergeThreshold && current.count > 0) {
     merge_child(current, child, fences);
   }
 }

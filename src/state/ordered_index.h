@@ -135,9 +135,9 @@ class OrderedIndex {
   void check_invariants() const;
 
  private:
-  // A node with fewer than kMergeBelow keys is merged with a neighbour if both together have at
+  // A node with fewer than kMergeThreshold keys is merged with a neighbour if both together have at
   // most kMergedMax keys.
-  static constexpr size_t kMergeBelow = kSlots / 4;
+  static constexpr size_t kMergeThreshold = kSlots / 4;
   static constexpr size_t kMergedMax = kSlots * 3 / 4;
   // A SearchPath has room for this many levels, which only about 32^10 inserts could exceed.
   static constexpr size_t kLevelsMax = 10;

@@ -9,7 +9,7 @@ namespace quorate::state {
 // A successful answer may contain errors, such as those of single operations in a batch. An answer
 // that includes the messages of these errors begins with this byte instead of Code::kOk, so that
 // without_error_messages() knows that there are messages to strip. See encode_ok().
-static constexpr uint8_t kOkWithWords = 0x40;
+static constexpr uint8_t kOkWithErrorMessages = 0x40;
 // This bit is set in an error's code byte if a Reason byte follows.
 static constexpr uint8_t kWithReason = 0x80;
 
@@ -29,7 +29,7 @@ void encode_status(const Status& status, std::string& out) {
 // Such an error is decoded with the default message for its reason or code.
 Status decode_status(Reader& reader) {
   const uint8_t first = reader.u8();
-  if (first == kOkWithWords) {
+  if (first == kOkWithErrorMessages) {
     reader.bytes();
     if (!reader.ok()) {
       return Status(Code::kCorrupted, "the encoded response is truncated");
@@ -60,7 +60,7 @@ Status decode_status(Reader& reader) {
 
 void encode_ok(std::string_view words, std::string& out) {
   Writer writer(out);
-  writer.u8(words.empty() ? static_cast<uint8_t>(Code::kOk) : kOkWithWords);
+  writer.u8(words.empty() ? static_cast<uint8_t>(Code::kOk) : kOkWithErrorMessages);
   if (!words.empty()) {
     writer.bytes(words);
   }
@@ -68,7 +68,7 @@ void encode_ok(std::string_view words, std::string& out) {
 
 std::string_view error_messages_of(std::string_view answer) {
   Reader reader(answer);
-  if (reader.u8() != kOkWithWords) {
+  if (reader.u8() != kOkWithErrorMessages) {
     return {};
   }
   return reader.bytes();
@@ -76,7 +76,7 @@ std::string_view error_messages_of(std::string_view answer) {
 
 Code code_of(std::string_view answer) {
   const auto first = static_cast<uint8_t>(answer.empty() ? '\0' : answer.front());
-  if (first == kOkWithWords) {
+  if (first == kOkWithErrorMessages) {
     return Code::kOk;
   }
   return static_cast<Code>(first & ~kWithReason);

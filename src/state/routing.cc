@@ -9,7 +9,7 @@ namespace {
 // The first byte of the optional request prefix that holds the version of the sender's routing
 // settings. It cannot be mistaken for the type tag with which a command begins, because no service
 // has enough commands to reach this value.
-constexpr uint8_t kRoutedMark = 0xfe;
+constexpr uint8_t kRoutingHeaderTag = 0xfe;
 
 }  // namespace
 
@@ -18,14 +18,14 @@ void begin_routed(const RoutingHeader& routing, std::string& out) {
     return;
   }
   Writer writer(out);
-  writer.u8(kRoutedMark);
+  writer.u8(kRoutingHeaderTag);
   writer.u8(static_cast<uint8_t>(routing.owner));
   writer.varint(routing.subject);
   writer.varint(routing.epoch);
 }
 
 RoutingHeader consume_routing(std::string_view& body) {
-  if (body.empty() || static_cast<uint8_t>(body.front()) != kRoutedMark) [[likely]] {
+  if (body.empty() || static_cast<uint8_t>(body.front()) != kRoutingHeaderTag) [[likely]] {
     return {};
   }
   Reader reader(body.substr(1));

@@ -15,19 +15,19 @@ namespace {
 constexpr char kSessionTag = 's';
 constexpr char kSlotTag = 'a';
 constexpr char kKeyedTag = 'k';
-constexpr std::string_view kForgottenKey = "f";
+constexpr std::string_view kEvictedUntilKey = "f";
 constexpr std::string_view kClockJumpKey = "t";
 constexpr std::string_view kRestoreKey = "r";
 constexpr uint8_t kExpireTag = 0;  // the other commands of the node are in restore.h
 constexpr uint8_t kTooLong = 0;
-constexpr uint8_t kKept = 1;
+constexpr uint8_t kAnswerStored = 1;
 
 constexpr int64_t kAgeUnitMillis = 100;
 constexpr int64_t kAgeMax = (1 << 24) - 1;
 // The number of stored answers that are evicted at once when there are too many. Each eviction
-// round also records up to which time answers are lost (kForgottenKey). That write costs as much as
-// evicting several answers, so evictions are batched.
-constexpr int kForgottenAtOnce = 16;
+// round also records up to which time answers are lost (kEvictedUntilKey). That write costs as much
+// as evicting several answers, so evictions are batched.
+constexpr int kEvictionBatchSize = 16;
 
 // Builds a table key in a fixed buffer. Each command needs several keys, so they must not allocate.
 class RecordKeyBuilder {
@@ -228,8 +228,8 @@ Sessions::DedupVerdict Sessions::admit_key(const BatchCommand& command, const Ap
 // `sent_at`, would still be remembered. Returns true if it might not be, because answers of that
 // age have expired or were evicted.
 bool Sessions::may_have_evicted(Stamp sent_at, Stamp now) const {
-  const auto evicted_record = table_.find(kForgottenKey);
-  return sent_at <= now - Duration::millis(limits::kKeyedAnswerMillis) ||
+  const auto evicted_record = table_.find(kEvictedUntilKey);
+  return sent_at <= now - Duration::millis(limits::kIdempotencyKeyTtlMillis) ||
          (evicted_record.has_value() && sent_at <= Reader(*evicted_record).stamp());
 }
 
@@ -260,12 +260,13 @@ void Sessions::store_in_slot(const BatchCommand& command, const ApplyContext& co
 
 void Sessions::store_by_key(const BatchCommand& command, const ApplyContext& context,
                             std::string_view answer) {
-  const bool fits = answer.size() <= limits::kSessionAnswerBytesMax;
-  const Stamp due = context.time_without_jumps() + Duration::millis(limits::kKeyedAnswerMillis);
+  const bool fits = answer.size() <= limits::kSessionResponseBytesMax;
+  const Stamp due =
+      context.time_without_jumps() + Duration::millis(limits::kIdempotencyKeyTtlMillis);
   FixedBufferWriter<32> head;
   head.u64(static_cast<uint64_t>(due.micros()));
   head.u64(fingerprint_of(command));
-  head.u8(fits ? kKept : kTooLong);
+  head.u8(fits ? kAnswerStored : kTooLong);
   const RecordKeyBuilder key = idempotency_record_key(command.key);
   const Table::LookupHint hint = table_.locate(key);
   ASSERT(!hint.found(), "a result is already stored for this idempotency key");
@@ -274,14 +275,14 @@ void Sessions::store_by_key(const BatchCommand& command, const ApplyContext& con
 }
 
 // Enforces the limits on stored answers by dropping the oldest before they expire. If there are
-// more than kKeyedAnswersMax answers, they are dropped once they are kKeyedAnswerMillisMin old. If
-// the table is larger than kSessionBytesMax, answers are dropped regardless of their age. If the
+// more than kIdempotencyKeysMax answers, they are dropped once they are kKeyedAnswerMillisMin old.
+// If the table is larger than kSessionBytesMax, answers are dropped regardless of their age. If the
 // table is still too large without any answers, sessions are closed.
 void Sessions::make_room(Stamp now) {
-  constexpr Duration kAheadOfTime =
-      Duration::millis(limits::kKeyedAnswerMillis - kKeyedAnswerMillisMin);
-  if (key_expiries_.size() > limits::kKeyedAnswersMax &&
-      key_expiries_.next() <= now + kAheadOfTime) {
+  constexpr Duration kEarlyEvictionWindow =
+      Duration::millis(limits::kIdempotencyKeyTtlMillis - kKeyedAnswerMillisMin);
+  if (key_expiries_.size() > limits::kIdempotencyKeysMax &&
+      key_expiries_.next() <= now + kEarlyEvictionWindow) {
     evict_oldest_keys();
   }
   while (table_.bytes() > limits::kSessionBytesMax && first_due() != Stamp::never()) {
@@ -294,17 +295,17 @@ void Sessions::make_room(Stamp now) {
 }
 
 // Evicts the oldest answers stored under idempotency keys. The execution time of the newest evicted
-// command is saved under kForgottenKey, for may_have_evicted(). REQUIRES: key_expiries_ is not
+// command is saved under kEvictedUntilKey, for may_have_evicted(). REQUIRES: key_expiries_ is not
 // empty.
 void Sessions::evict_oldest_keys() {
   Stamp done;
-  for (int count = 0; count < kForgottenAtOnce && !key_expiries_.empty(); ++count) {
-    done = key_expiries_.next() - Duration::millis(limits::kKeyedAnswerMillis);
+  for (int count = 0; count < kEvictionBatchSize && !key_expiries_.empty(); ++count) {
+    done = key_expiries_.next() - Duration::millis(limits::kIdempotencyKeyTtlMillis);
     remove_first_key();
   }
   FixedBufferWriter<sizeof(uint64_t)> record;
   record.u64(static_cast<uint64_t>(done.micros()));
-  table_.put(kForgottenKey, record.view());
+  table_.put(kEvictedUntilKey, record.view());
 }
 
 void Sessions::apply(std::string_view body, const ApplyContext& context, std::string& answer) {
@@ -439,7 +440,7 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
   }
   const bool is_slot = key.size() == 1 + 2 * kIdBytes && key.front() == kSlotTag;
   return (is_slot && !record.empty()) ||
-         (key == kForgottenKey && record.size() == sizeof(uint64_t));
+         (key == kEvictedUntilKey && record.size() == sizeof(uint64_t));
 }
 
 void Sessions::check_invariants() const {

@@ -14,7 +14,7 @@
 //
 // The client chooses the key, so an unknown key does not prove that the request is new: its answer
 // may have been dropped. An answer is normally kept for ten minutes. If there are more than
-// limits::kKeyedAnswersMax answers, the retention falls to half a minute, which is still longer
+// limits::kIdempotencyKeysMax answers, the retention falls to half a minute, which is still longer
 // than clients retry. If their total size exceeds kSessionBytesMax, answers are dropped even
 // sooner. A retry may state the time since its first attempt (key_for_retry()). The group then
 // refuses the retry if an answer of that age may have been dropped (see record "f" below). A retry

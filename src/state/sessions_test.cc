@@ -94,7 +94,7 @@ TEST(sessions, sessions_stay_open_when_the_clock_of_a_new_leader_is_ahead) {
 
 TEST(idempotency, a_command_whose_response_is_too_long_to_store_is_never_run_twice) {
   Group group;
-  EXPECT_EQ(group.keyed("long", "one").size(), limits::kSessionAnswerBytesMax + 1);
+  EXPECT_EQ(group.keyed("long", "one").size(), limits::kSessionResponseBytesMax + 1);
   EXPECT_TRUE(contains(group.keyed("long", "one"), "unknown_outcome"));
   EXPECT_EQ(group.keyed("after", "two"), "2:after");
 }
@@ -105,15 +105,15 @@ TEST(idempotency, a_retry_is_recognised_until_its_key_expires) {
   EXPECT_EQ(group.keyed("a", "order-1"), "1:a");
   EXPECT_EQ(group.keyed("a", "order-2"), "2:a");
   EXPECT_TRUE(contains(group.keyed("other", "order-1"), "invalid_argument"));
-  group.now = group.now + Duration::millis(limits::kKeyedAnswerMillis);
+  group.now = group.now + Duration::millis(limits::kIdempotencyKeyTtlMillis);
   group.run_due();
   EXPECT_EQ(group.keyed("a", "order-1"), "3:a");
   group.machine.check_invariants();
 }
 
-// Adds more keys than kKeyedAnswersMax within one second. The first sixteen are the oldest.
+// Adds more keys than kIdempotencyKeysMax within one second. The first sixteen are the oldest.
 void fill_with_keys(Group& group) {
-  for (size_t number = 0; number <= limits::kKeyedAnswersMax; ++number) {
+  for (size_t number = 0; number <= limits::kIdempotencyKeysMax; ++number) {
     group.now = group.now + Duration::millis(number == 16 ? 1 : 0);
     group.keyed("w", std::to_string(number));
   }
@@ -162,7 +162,7 @@ TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
                                     .key = key_for_retry(IdempotencyKey::of("0"), since),
                                     .body = "w"}),
                        "unknown_outcome"));
-  group.now = group.now + Duration::millis(limits::kKeyedAnswerMillis);
+  group.now = group.now + Duration::millis(limits::kIdempotencyKeyTtlMillis);
   group.run_due();
   EXPECT_TRUE(contains(retry("5", Duration::seconds(700)), "unknown_outcome"));
 }
@@ -179,7 +179,7 @@ TEST(idempotency, idempotency_keys_do_not_expire_early_if_the_clock_of_a_new_lea
   group.run_due();
   EXPECT_EQ(group.keyed("a", "one"), "1:a");
   // The key is one minute old, and expires after nine more.
-  group.now = group.now + Duration::millis(limits::kKeyedAnswerMillis - 60'001);
+  group.now = group.now + Duration::millis(limits::kIdempotencyKeyTtlMillis - 60'001);
   group.run_due();
   EXPECT_EQ(group.keyed("a", "one"), "1:a");
   group.now = group.now + Duration::millis(1);
@@ -190,14 +190,14 @@ TEST(idempotency, idempotency_keys_do_not_expire_early_if_the_clock_of_a_new_lea
 
 TEST(idempotency, the_oldest_keys_are_evicted_at_the_limit) {
   Group group;
-  for (size_t number = 0; number <= limits::kKeyedAnswersMax; ++number) {
+  for (size_t number = 0; number <= limits::kIdempotencyKeysMax; ++number) {
     if (number % 50 == 0) {
       group.now = group.now + Duration::millis(20);
     }
     group.keyed("w", std::to_string(number));
   }
-  const std::string count = std::to_string(limits::kKeyedAnswersMax);
-  EXPECT_EQ(group.keyed("w", count), std::to_string(limits::kKeyedAnswersMax + 1) + ":w");
+  const std::string count = std::to_string(limits::kIdempotencyKeysMax);
+  EXPECT_EQ(group.keyed("w", count), std::to_string(limits::kIdempotencyKeysMax + 1) + ":w");
   size_t again = 0;
   for (size_t number = 0; number < 50; ++number) {
     const std::string text = std::to_string(number);

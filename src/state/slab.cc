@@ -12,7 +12,7 @@ namespace quorate::state {
 namespace {
 
 constexpr size_t kFineBytesMax = 1024;  // up to this size, size classes are 8 bytes apart
-constexpr size_t kFineWidth = 11;       // std::bit_width(kFineBytesMax)
+constexpr size_t kFineBitWidth = 11;    // std::bit_width(kFineBytesMax)
 constexpr size_t kFineClasses = kFineBytesMax / 8;
 constexpr size_t kStepsPerDoubling = 16;
 constexpr size_t kLargeRounding = 1024;
@@ -23,12 +23,12 @@ Slab::~Slab() { clear(); }
 
 uint16_t Slab::class_of(size_t bytes) {
   if (bytes <= kFineBytesMax) {
-    return static_cast<uint16_t>((bytes + kUnit - 1) / kUnit);
+    return static_cast<uint16_t>((bytes + kAllocationUnitBytes - 1) / kAllocationUnitBytes);
   }
   if (bytes > kSmallBytesMax) {
     return kLargeClass;
   }
-  const auto exponent = static_cast<size_t>(std::bit_width(bytes - 1)) - kFineWidth;
+  const auto exponent = static_cast<size_t>(std::bit_width(bytes - 1)) - kFineBitWidth;
   const size_t floor = kFineBytesMax << exponent;
   const size_t step = floor / kStepsPerDoubling;
   return static_cast<uint16_t>(kFineClasses + exponent * kStepsPerDoubling +
@@ -40,7 +40,7 @@ size_t Slab::bytes_of(uint16_t size_class) {
     return sizeof(LargeBlock);
   }
   if (size_class <= kFineClasses) {
-    return size_class * kUnit;
+    return size_class * kAllocationUnitBytes;
   }
   const size_t coarse_index = size_class - kFineClasses - 1;
   const size_t floor = kFineBytesMax << (coarse_index / kStepsPerDoubling);

@@ -118,7 +118,7 @@ class Slab {
   }
   void prefetch_block() const {
     if (!chunks_.empty() && chunks_.back().base != nullptr) {
-      prefetch_address(chunks_.back().at(chunks_.back().first_unused), kUsualBytes);
+      prefetch_address(chunks_.back().at(chunks_.back().first_unused), kTypicalSizeBytes);
     }
   }
 
@@ -133,11 +133,11 @@ class Slab {
   void check_invariants() const;
 
  private:
-  static constexpr size_t kUsualBytes = 192;
+  static constexpr size_t kTypicalSizeBytes = 192;
   static constexpr uint32_t kBlockBits = 13;
   static constexpr uint32_t kBlockMask = (1u << kBlockBits) - 1;
-  static constexpr size_t kUnit = 8;
-  static constexpr size_t kChunkBytes = kUnit << kBlockBits;
+  static constexpr size_t kAllocationUnitBytes = 8;
+  static constexpr size_t kChunkBytes = kAllocationUnitBytes << kBlockBits;
   static constexpr size_t kWideChunkBytesMax = 1024 * 1024;
   static constexpr uint32_t kNarrowChunks = 1u << 17;
   static constexpr uint32_t kChunksMax = (1u << (32 - kBlockBits)) - 1;

@@ -17,10 +17,10 @@ namespace {
 constexpr uint64_t kWritingBytesMax = 8 * 1024 * 1024;
 // After a failed file write, the next attempt waits until memory use has grown by this much.
 constexpr uint64_t kRetryBytes = 1024 * 1024;
-// A block counts as sparse once at most 1/kSparse of its bytes remain. The unused pages of a sparse
-// block in a file are freed individually. Otherwise a single long-lived message would keep a whole
-// block allocated.
-constexpr uint32_t kSparse = 8;
+// A block counts as sparse once at most 1/kSparseDivisor of its bytes remain. The unused pages of a
+// sparse block in a file are freed individually. Otherwise a single long-lived message would keep a
+// whole block allocated.
+constexpr uint32_t kSparseDivisor = 8;
 
 constexpr uint64_t rounded_up(uint64_t value, uint64_t unit) {
   return (value + unit - 1) / unit * unit;
@@ -173,7 +173,9 @@ bool SpillStore::count_pages(Block& block, const SpillHandle& item, int change) 
   return is_unused;
 }
 
-bool SpillStore::is_sparse(const Block& block) { return block.live_bytes <= block.end / kSparse; }
+bool SpillStore::is_sparse(const Block& block) {
+  return block.live_bytes <= block.end / kSparseDivisor;
+}
 
 void SpillStore::remove(const SpillHandle& item) {
   const auto found = blocks_.find(number_of(item));

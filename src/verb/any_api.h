@@ -99,7 +99,7 @@ void write_example_answer(FieldSink& sink) {
 
 template <class M>
 constexpr bool are_scopes_colocated() {
-  return requires { M::kScopesLiveTogether; };
+  return requires { M::kScopeIsInOneGroup; };
 }
 
 // Builds the VerbInfo for the command or query V. The result is empty if V is internal, that is,

@@ -112,7 +112,7 @@ class ApiBase : public PolledApi {
 
 // M is the service's state machine. It must declare its service id (kService) and the variant types
 // Command, Query and Answer. Two more members are optional. M::Fenced is a wrapper command that
-// adds a fencing token to the command in its field `op`. M::kScopesLiveTogether says that all names
+// adds a fencing token to the command in its field `op`. M::kScopeIsInOneGroup says that all names
 // of a scope, such as a lock domain, are stored in one group.
 template <class M>
 class Api : public ApiBase {
@@ -200,8 +200,8 @@ class Api : public ApiBase {
       return std::move(*fields);
     }
     if constexpr (IsPartitioned<M>) {
-      if (std::holds_alternative<typename M::Misplaced>(response)) {
-        return M::Misplaced::refusal();
+      if (std::holds_alternative<typename M::WrongPartitionAnswer>(response)) {
+        return M::WrongPartitionAnswer::refusal();
       }
     }
     Status* const refusal = std::get_if<Status>(&response);
@@ -215,7 +215,7 @@ class Api : public ApiBase {
   [[nodiscard]] GroupId home_of(const V& verb) const {
     if constexpr (requires { M::home_of(verb); }) {
       return group_of(M::home_of(verb));
-    } else if constexpr (requires { M::kScopesLiveTogether; }) {
+    } else if constexpr (requires { M::kScopeIsInOneGroup; }) {
       return group_of(std::to_string(scope_of(verb)));
     } else {
       return group_of(name_of(verb));
@@ -304,7 +304,7 @@ Done Api<M>::reader(OnAnswer<Answer>& done) {
         return fail_call(done, status, origin);
       }
       typename M::Answer response = read_answer<typename M::Answer>(answer);
-      if (const auto* const misplaced = std::get_if<typename M::Misplaced>(&response);
+      if (const auto* const misplaced = std::get_if<typename M::WrongPartitionAnswer>(&response);
           misplaced && alive) {
         router_.update_partition_count(*misplaced, origin.group);
       }

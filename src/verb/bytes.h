@@ -97,10 +97,11 @@ template <class T>
 
 class FieldEncoder {
  public:
-  // `words` says where the message goes when a field holds an error. If `words` is null, the
-  // message is written to `out` as part of the field. If not, the message is appended to `*words`.
-  explicit FieldEncoder(std::string& out, std::string* words = nullptr, uint8_t version = 0)
-      : writer_(out), words_(words), version_(version) {}
+  // `messages` says where the message goes when a field holds an error. If `messages` is null, the
+  // message is written to `out` as part of the field. If not, the message is appended to
+  // `*messages`.
+  explicit FieldEncoder(std::string& out, std::string* messages = nullptr, uint8_t version = 0)
+      : writer_(out), messages_(messages), version_(version) {}
 
   template <class T>
   [[gnu::always_inline]] void operator()(std::string_view, const T& value,
@@ -166,9 +167,9 @@ class FieldEncoder {
   void put_active_alternative(const T& active) {
     if constexpr (std::same_as<T, Status>) {
       ASSERT(!active.ok(), "a Status in a result must be an error");
-      encode_status(words_ != nullptr ? active.with_message({}) : active, writer_.out());
-      if (words_ != nullptr) {
-        Writer(*words_).bytes(active.message());
+      encode_status(messages_ != nullptr ? active.with_message({}) : active, writer_.out());
+      if (messages_ != nullptr) {
+        Writer(*messages_).bytes(active.message());
       }
     } else {
       if constexpr (kIsAlternative<Status, Variant>) {
@@ -179,7 +180,7 @@ class FieldEncoder {
   }
 
   Writer writer_;
-  std::string* words_;
+  std::string* messages_;
   uint8_t version_;
   uint8_t level_ = 0;
 };
@@ -229,9 +230,9 @@ class RecordEncoder {
 class FieldDecoder {
  public:
   // If fields of a response hold errors, their messages are encoded at the start of the response,
-  // where they are easy to strip. Pass those messages as `words`; see error_messages_of().
-  explicit FieldDecoder(Reader& reader, std::string_view words = {}, uint8_t version = 0)
-      : reader_(reader), words_(words), version_(version) {}
+  // where they are easy to strip. Pass those messages as `messages`; see error_messages_of().
+  explicit FieldDecoder(Reader& reader, std::string_view messages = {}, uint8_t version = 0)
+      : reader_(reader), messages_(messages), version_(version) {}
 
   template <class T>
   [[gnu::always_inline]] void operator()(std::string_view, T& value, const Rule& rule = kAnyValue) {
@@ -293,11 +294,11 @@ class FieldDecoder {
   static constexpr uint64_t kMicrosMax = INT64_MAX / 1'000;
 
   [[nodiscard]] Status with_error_message(Status refusal) {
-    const std::string_view words = words_.bytes();
-    if (words.empty()) {
+    const std::string_view messages = messages_.bytes();
+    if (messages.empty()) {
       return refusal;
     }
-    return refusal.with_message(std::string(words));
+    return refusal.with_message(std::string(messages));
   }
 
   [[nodiscard]] uint64_t value_within(uint64_t value, uint64_t max) {
@@ -347,7 +348,7 @@ class FieldDecoder {
   }
 
   Reader& reader_;
-  Reader words_;
+  Reader messages_;
   uint8_t version_;
 };
 
@@ -480,13 +481,14 @@ template <class T>
   }
 }
 
-// A successful response may contain errors in its fields, and their messages (`words`) are stored
-// at its start; see encode_ok(). This inserts them into the response at offset `begin` of `out`.
-inline void prepend_error_messages(std::string_view words, size_t begin, std::string& out) {
+// A successful response may contain errors in its fields, and their messages (`messages`) are
+// stored at its start; see encode_ok(). This inserts them into the response at offset `begin` of
+// `out`.
+inline void prepend_error_messages(std::string_view messages, size_t begin, std::string& out) {
   ASSERT(code_of(std::string_view(out).substr(begin)) == Code::kOk,
          "only a successful result may contain nested errors");
   std::string prefix;
-  encode_ok(words, prefix);
+  encode_ok(messages, prefix);
   out.replace(begin, 1, prefix);
 }
 
@@ -504,11 +506,11 @@ void write_answer(const Answer& answer, std::string& out) {
         if constexpr (!std::same_as<std::decay_t<decltype(active)>, Status>) {
           const size_t begin = out.size();
           encode_status(refusal_of(active), out);
-          std::string words;
-          FieldEncoder encoder(out, &words);
+          std::string messages;
+          FieldEncoder encoder(out, &messages);
           encoder.put_alternative<Answer>(active);
-          if (!words.empty()) {
-            prepend_error_messages(words, begin, out);
+          if (!messages.empty()) {
+            prepend_error_messages(messages, begin, out);
           }
         }
       },

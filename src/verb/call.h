@@ -113,7 +113,7 @@ concept HasUndo = requires(const V& verb, const typename V::Answer& answer) {
 // group, that group answers with M::Misplaced.
 template <class M>
 concept IsPartitioned = requires {
-  typename M::Misplaced;
+  typename M::WrongPartitionAnswer;
 };
 
 template <class M, class Api>

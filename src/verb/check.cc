@@ -11,9 +11,9 @@ struct DisplayUnit {
   uint64_t size;
   std::string_view name;
 };
-constexpr std::array<DisplayUnit, 5> kSpans = {
+constexpr std::array<DisplayUnit, 5> kDurationUnits = {
     {{86'400'000, "d"}, {3'600'000, "h"}, {60'000, "m"}, {1'000, "s"}, {1, "ms"}}};
-constexpr std::array<DisplayUnit, 3> kSizes = {
+constexpr std::array<DisplayUnit, 3> kByteUnits = {
     {{1u << 20, " MiB"}, {1u << 10, " KiB"}, {1, " bytes"}}};
 
 // Formats the value in the largest unit that needs no fraction.
@@ -30,9 +30,9 @@ std::string format_in_units(uint64_t value, const std::array<DisplayUnit, kCount
 std::string format_amount(uint64_t value, LimitUnit unit) {
   switch (unit) {
     case LimitUnit::kNumber: return std::to_string(value);
-    case LimitUnit::kBytes: return format_in_units(value, kSizes);
+    case LimitUnit::kBytes: return format_in_units(value, kByteUnits);
     case LimitUnit::kItems: return std::to_string(value) + (value == 1 ? " item" : " items");
-    case LimitUnit::kMillis: return format_in_units(value, kSpans);
+    case LimitUnit::kMillis: return format_in_units(value, kDurationUnits);
   }
   return {};
 }

@@ -9,9 +9,9 @@
 namespace quorate::verb {
 namespace {
 
-// The end of a fence moves in steps of 1/kEndSteps of its lifetime. So most writes need not update
-// the fence's record.
-constexpr int64_t kEndSteps = 8;
+// The end of a fence moves in steps of 1/kExpiryStepsPerTtl of its lifetime. So most writes need
+// not update the fence's record.
+constexpr int64_t kExpiryStepsPerTtl = 8;
 
 std::string printable_lock_name(std::string_view lock) {
   constexpr size_t kShownBytes = 128;
@@ -65,7 +65,7 @@ Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& pre
                       ", which a later holder has already used");
   }
   // The end lies a step ahead, so that the whole lifetime is left after a write that keeps it.
-  const Duration step = lifetime / kEndSteps;
+  const Duration step = lifetime / kExpiryStepsPerTtl;
   const Stamp end = at + lifetime + (context.level >= kFenceLifetimeLevel ? step : Duration());
   if (is_live && fence.token == previous.largest && end - previous.end < step) {
     return previous;
@@ -81,9 +81,9 @@ void FenceTotals::count_record(std::string_view table_key, int64_t sign) {
 }
 
 Status FenceTotals::shortage_error(uint64_t used_bytes, std::string_view setting) const {
-  constexpr uint64_t kLargePart = 4;
+  constexpr uint64_t kLargeShareDivisor = 4;
   const Status error(Reason::kShortOfMemory);
-  if (count == 0 || bytes < used_bytes / kLargePart) {
+  if (count == 0 || bytes < used_bytes / kLargeShareDivisor) {
     return error;
   }
   return error.with_message(

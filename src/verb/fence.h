@@ -66,7 +66,7 @@ struct Fence {
 // The default lifetime of a fence: how long a group remembers a lock's largest fencing token after
 // its last use. A lifetime must be longer than any pause of a client, because a stale write is no
 // longer rejected once the token is forgotten.
-inline constexpr Duration kFenceKept = Duration::seconds(int64_t{7} * 24 * 3'600);
+inline constexpr Duration kFenceLifetimeDefault = Duration::seconds(int64_t{7} * 24 * 3'600);
 // The range of the settings for that lifetime, and the format level that has introduced them.
 inline constexpr Duration kFenceLifetimeMin = Duration::seconds(1);
 inline constexpr Duration kFenceLifetimeMax = Duration::seconds(int64_t{3'650} * 24 * 3'600);

@@ -13,7 +13,7 @@ namespace quorate::verb {
 namespace {
 
 constexpr Stamp kNow = Stamp::from_millis(1'000'000);
-constexpr Duration kWeek = kFenceKept;
+constexpr Duration kWeek = kFenceLifetimeDefault;
 
 Fence with(uint64_t token) { return {DomainId(), "report", Token(token)}; }
 

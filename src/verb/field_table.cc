@@ -49,7 +49,7 @@ bool ConstValueRef::is_default() const {
     case ValueKind::kList:
     case ValueKind::kPairs: return type->items(address).size == 0;
     case ValueKind::kVariant:
-    case ValueKind::kWord:
+    case ValueKind::kStringEncoded:
     case ValueKind::kStruct:
     case ValueKind::kOpaque: break;
   }

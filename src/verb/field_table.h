@@ -39,7 +39,7 @@ enum class ValueKind : uint8_t {
   kList,
   kPairs,  // a list of name-value pairs; see NameValuePair
   kVariant,
-  kWord,  // a struct that clients write as one string; see StringEncodedValue
+  kStringEncoded,  // a struct that clients write as one string; see StringEncodedValue
   kStruct,
   kOpaque,  // a type that only the byte format supports, such as std::string
 };
@@ -67,7 +67,7 @@ consteval ValueKind value_kind_of() {
   } else if constexpr (kIsVariant<T>) {
     return ValueKind::kVariant;
   } else if constexpr (StringEncodedValue<T>) {
-    return ValueKind::kWord;
+    return ValueKind::kStringEncoded;
   } else {
     return StructWithFields<T> ? ValueKind::kStruct : ValueKind::kOpaque;
   }
@@ -233,7 +233,7 @@ constexpr ConstTypeInfo make_const_type() {
     if constexpr (kKind == ValueKind::kList) {
       type.visit_example = detail::visit_example<typename T::value_type>;
     }
-  } else if constexpr (kKind == ValueKind::kStruct || kKind == ValueKind::kWord) {
+  } else if constexpr (kKind == ValueKind::kStruct || kKind == ValueKind::kStringEncoded) {
     detail::add_struct_functions<T>(type);
   }
   return type;
@@ -241,7 +241,7 @@ constexpr ConstTypeInfo make_const_type() {
 
 template <class T>
 void ConstVisitor::operator()(std::string_view name, const T& value, const Rule& rule) {
-  if constexpr (value_kind_of<T>() >= ValueKind::kWord && requires { value == T(); }) {
+  if constexpr (value_kind_of<T>() >= ValueKind::kStringEncoded && requires { value == T(); }) {
     visit(name, {&value, &detail::kComparableTypeOf<T>}, rule);
   } else {
     visit(name, {&value, &kConstTypeOf<T>}, rule);
@@ -377,7 +377,7 @@ constexpr MutableTypeInfo make_mutable_type() {
   } else if constexpr (kKind == ValueKind::kList || kKind == ValueKind::kOptional) {
     type.item = &kMutableTypeOf<typename T::value_type>;
     type.add_item = detail::add_item<T>;
-  } else if constexpr (kKind == ValueKind::kWord) {
+  } else if constexpr (kKind == ValueKind::kStringEncoded) {
     type.parse = detail::parse_word<T>;
     type.view = [](const void* at) { return const_value_of(*static_cast<const T*>(at)); };
   } else if constexpr (kKind == ValueKind::kStruct) {

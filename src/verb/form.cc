@@ -16,7 +16,7 @@ bool missing_field_error(MutableValueRef value, const Rule& rule) {
     case ValueKind::kDuration: return !is_within(value.as<Duration>(), rule);
     case ValueKind::kList:
     case ValueKind::kPairs: return rule.min > 0 && !rule.allows_zero;
-    case ValueKind::kWord: return !is_valid(value.type->view(value.address), rule);
+    case ValueKind::kStringEncoded: return !is_valid(value.type->view(value.address), rule);
     default: return false;
   }
 }
@@ -60,7 +60,7 @@ void RequestFieldReader::visit(std::string_view name, MutableValueRef value, con
   switch (type.kind) {
     case ValueKind::kText:
     case ValueKind::kEnum:
-    case ValueKind::kWord: return read_text(field, value, type);
+    case ValueKind::kStringEncoded: return read_text(field, value, type);
     case ValueKind::kNumber: return read_number(field, value);
     case ValueKind::kList:
     case ValueKind::kPairs: return read_list(field, value, type);
@@ -87,7 +87,7 @@ void RequestFieldReader::read_text(const Field& field, MutableValueRef value,
   const MutableValueRef target = target_of(value);
   if (type.kind == ValueKind::kText) {
     target.as<std::string_view>() = *text;
-  } else if (type.kind == ValueKind::kWord) {
+  } else if (type.kind == ValueKind::kStringEncoded) {
     source_.record_error(type.parse(*text, target.address));
   } else if (const std::optional<size_t> position = parse_choice(field, *text)) {
     target.set_number(*position);
@@ -195,7 +195,7 @@ void ResponseFieldWriter::write(const Field& field, ConstValueRef value) {
     case ValueKind::kEnum: return sink_.text(field, type.names[value.number()]);
     case ValueKind::kDuration: return sink_.duration(field, value.as<Duration>());
     case ValueKind::kStamp: return sink_.stamp(field, value.as<Stamp>());
-    case ValueKind::kWord: return sink_.text(field, type.word(value.address));
+    case ValueKind::kStringEncoded: return sink_.text(field, type.word(value.address));
     case ValueKind::kStruct: return write_struct(field, value);
     case ValueKind::kList: return write_list(field, value);
     case ValueKind::kPairs: return write_pairs(field, type.items(value.address));

@@ -5,7 +5,7 @@
 //
 //   struct Extend {
 //     using Answer = SettleResult;
-//     static constexpr Verb kVerb = {"extend", "Extend the lease of messages.", kToConsume};
+//     static constexpr Verb kVerb = {"extend", "Extend the lease of messages.", kConsumeRights};
 //     std::string_view queue = {};
 //     std::vector<Receipt> receipts = {};
 //     Duration lease = {};  // zero: the default of the queue

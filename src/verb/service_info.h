@@ -60,7 +60,7 @@ class CacheFront;
 namespace quorate::verb {
 
 // The state machines of one service in all groups that this node leads.
-struct LedMachines {
+struct LeaderMachines {
   std::vector<LocalReadView> machines = {};
   LocalReadView catalogue = {};  // the local replica of the meta group, if there is one
 };
@@ -88,8 +88,8 @@ struct ServiceInfo {
                                                                              Stamp, FieldSink&) {};
   // Adds metrics with one series for each object, such as a job. `metrics` must be a new, empty
   // Metrics for each scrape, so that the series of removed objects disappear.
-  void (*report_objects)(const LedMachines& led, Metrics& metrics) = [](const LedMachines&,
-                                                                        Metrics&) {};
+  void (*report_objects)(const LeaderMachines& led, Metrics& metrics) = [](const LeaderMachines&,
+                                                                           Metrics&) {};
   // Returns the counts that the web console shows for one state machine.
   ConsoleSummary (*console_summary)(const AnyMachine& machine, Stamp now) =
       [](const AnyMachine&, Stamp) { return ConsoleSummary(); };

@@ -13,17 +13,17 @@ namespace {
 // A node without a replica of a group polls the leader to learn whether blocked clients can be
 // served. This is the minimum interval between polls, so that a busy group is not polled after
 // every log entry.
-constexpr Duration kAskPause = Duration::millis(20);
+constexpr Duration kLeaderPollIntervalMin = Duration::millis(20);
 // The maximum interval between polls of a group's leader. The leader notifies this node of new log
 // entries, but a notification may be lost.
-constexpr Duration kAskPauseMax = Duration::seconds(1);
+constexpr Duration kLeaderPollIntervalMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
 // One scan of a group checks at most this many of the objects (such as queues) that clients wait
 // for. Each check may take 0.1 ms.
-constexpr size_t kSeenAtOnce = 32;
+constexpr size_t kObjectsPerScanMax = 32;
 // The maximum number of awaited objects (such as queues) in one query to a leader.
-constexpr size_t kAskedAtOnce = 1'000;
+constexpr size_t kObjectsPerQueryMax = 1'000;
 // Some clients, such as consumers of a partitioned queue, can be served by any of several groups.
 // After a request to one group fails, the next kPassesMax such clients try the other groups first
 // (see Group::skips_left). The number is small, so that the failed group is soon used again even if
@@ -371,13 +371,13 @@ void Waiters::poll_group(GroupId id) {
   }
   Group& group = found->second;
   std::vector<std::pair<std::string, uint64_t>> ready;
-  for (std::string& subject : next_subjects(group, kSeenAtOnce)) {
+  for (std::string& subject : next_subjects(group, kObjectsPerScanMax)) {
     const uint64_t count = view.machine->ready(subject);
     if (count > group.queues.find(subject)->second.reserved) {
       ready.emplace_back(std::move(subject), count);
     }
   }
-  group.unchecked_subjects -= std::min(group.unchecked_subjects, kSeenAtOnce);
+  group.unchecked_subjects -= std::min(group.unchecked_subjects, kObjectsPerScanMax);
   if (group.unchecked_subjects != 0) {
     wake();
   }
@@ -494,7 +494,7 @@ Instant Waiters::next_poll() const {
     next = std::min(next, next_query_time(group));
   }
   if (failed_count_ != 0) {
-    return std::min(next, now_ + kAskPause);
+    return std::min(next, now_ + kLeaderPollIntervalMin);
   }
   return next;
 }
@@ -508,7 +508,8 @@ Instant Waiters::next_query_time(const Group& group) {
   if (!group.is_remote || group.queues.empty() || group.is_query_in_flight) {
     return Instant::never();
   }
-  return group.queried_at + (group.unchecked_subjects != 0 ? kAskPause : kAskPauseMax);
+  return group.queried_at +
+         (group.unchecked_subjects != 0 ? kLeaderPollIntervalMin : kLeaderPollIntervalMax);
 }
 
 void Waiters::query_leader(GroupId id) {
@@ -517,9 +518,9 @@ void Waiters::query_leader(GroupId id) {
     return;
   }
   group.queried_at = now_;
-  group.unchecked_subjects -= std::min(group.unchecked_subjects, kAskedAtOnce);
+  group.unchecked_subjects -= std::min(group.unchecked_subjects, kObjectsPerQueryMax);
   const auto subjects =
-      std::make_shared<std::vector<std::string>>(next_subjects(group, kAskedAtOnce));
+      std::make_shared<std::vector<std::string>>(next_subjects(group, kObjectsPerQueryMax));
   if (subjects->empty()) {
     return;
   }

@@ -11,13 +11,13 @@ namespace {
 constexpr Duration kWatchCheckInterval = Duration::seconds(1);
 // How often to retry a client with a full output buffer, if its connection cannot signal when there
 // is space again.
-constexpr Duration kShortagePause = Duration::millis(20);
+constexpr Duration kOutputFullRetryInterval = Duration::millis(20);
 // Limits one poll() to a few milliseconds: it sends about this many bytes to watchers, or a single
 // change if that is larger.
 constexpr size_t kPollBytes = limits::kHttpStreamBytesMax / 2;
 // Checking a watch for changes is charged as this many bytes against kPollBytes. This bounds the
 // duration of poll() even if thousands of watches have nothing to send.
-constexpr size_t kTurnBytes = 64;
+constexpr size_t kWatchCheckCostBytes = 64;
 
 }  // namespace
 
@@ -128,7 +128,7 @@ void WatchLoop::await_room(Watch& watch, size_t group_index) {
     }
   });
   if (!watch.awaits_writable_) {
-    resume_at(watch, group_index, now_ + kShortagePause);
+    resume_at(watch, group_index, now_ + kOutputFullRetryInterval);
   }
 }
 
@@ -217,7 +217,7 @@ void WatchLoop::check_all() {
 
 void WatchLoop::poll_group(Watch& watch, size_t group_index) {
   WatchClient& client = *watch.client_;
-  charge(kTurnBytes);
+  charge(kWatchCheckCostBytes);
   if (client.has_backlog()) {
     charge(client.send_backlog(bytes_left_, now_));
     // The backlog is the unsent rest of a large event. The watch's other groups are skipped while

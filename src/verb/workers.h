@@ -28,7 +28,7 @@
 namespace quorate::verb {
 
 inline constexpr std::string_view kDefaultPool = "default";
-inline constexpr uint8_t kToWork = rights::kRead | rights::kWrite;
+inline constexpr uint8_t kWorkerRights = rights::kRead | rights::kWrite;
 // The rule for a field that names a pool. A worker needs access rights on that name.
 inline constexpr Rule kWorkPool = {.min = 1,
                                    .max = limits::kNameBytesMax,

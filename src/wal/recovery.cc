@@ -473,9 +473,9 @@ Status Recovery::scan_headers() {
 
 // Called if no batch was found. That is harmless if there are no segments, or if the process
 // crashed while writing the very first batch. A later segment, or data beyond the first
-// kOpeningBytes, shows that a log existed and was destroyed. That is an error.
+// kFirstBatchBytesMax, shows that a log existed and was destroyed. That is an error.
 Status Recovery::check_never_written() {
-  constexpr size_t kOpeningBytes = 4096;
+  constexpr size_t kFirstBatchBytesMax = 4096;
   if (out_.had_read_error) {
     return {Code::kUnavailable, "the disk cannot read the log's segments"};
   }
@@ -483,7 +483,8 @@ Status Recovery::check_never_written() {
     const auto bytes = load(i);
     RETURN_IF_ERROR(bytes);
     const std::string_view rest =
-        std::string_view((*bytes)->bytes).substr(std::min(kOpeningBytes, (*bytes)->bytes.size()));
+        std::string_view((*bytes)->bytes)
+            .substr(std::min(kFirstBatchBytesMax, (*bytes)->bytes.size()));
     if (files_[i].number > 1 || rest.find_first_not_of('\0') != std::string_view::npos) {
       return {Code::kCorrupted, "no batch can be read in the log's segments"};
     }

@@ -10,10 +10,10 @@ namespace quorate::wal {
 // Calls `read`, which must return a Result, and retries a few times if it fails with kUnavailable.
 template <class Read>
 auto read_with_retries(Read read) {
-  constexpr int kTries = 5;
+  constexpr int kAttemptCountMax = 5;
   auto result = read();
-  for (int attempted = 1; attempted < kTries && result.status().code() == Code::kUnavailable;
-       ++attempted) {
+  for (int attempted = 1;
+       attempted < kAttemptCountMax && result.status().code() == Code::kUnavailable; ++attempted) {
     result = read();
   }
   return result;

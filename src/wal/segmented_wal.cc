@@ -71,7 +71,7 @@ RecoveredGroup describe(const RebuiltGroup& group) {
 
 // After this idle time, the log writes an empty batch whose header records that the previous batch
 // is durable. Recovery can then tell corruption of that batch from a torn write.
-constexpr Duration kMarkAfter = Duration::millis(20);
+constexpr Duration kIdleMarkerDelay = Duration::millis(20);
 
 // Pads a write with zeros up to the next block boundary, if that lies in the preallocated part of
 // the segment. Preallocated blocks are not in the page cache, so the kernel would have to read a
@@ -87,10 +87,10 @@ void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t
 
 // An item is an element of a batch's table of contents. This is the size of the first read of an
 // item, whose length is not yet known. Most items are shorter. A longer one needs a second read.
-constexpr size_t kItemGuessBytes = 512;
+constexpr size_t kItemFirstReadBytes = 512;
 // SegmentedWal::read() blocks the event loop, so it returns what it has after this time. A fast
 // disk reads about a megabyte in this time.
-constexpr Duration kReadTime = Duration::millis(2);
+constexpr Duration kReadTimeSlice = Duration::millis(2);
 
 // SegmentedWal::read() fetches this many bytes at once if the entries that it needs are at most
 // kReadAheadGapBytes apart. Copying such a gap is cheaper than another system call.
@@ -118,7 +118,7 @@ size_t item_size(std::string_view bytes) {
 // Reads and decodes the item at file offset `at`, which lies in either copy of a batch's directory
 // (its list of items).
 Status read_item(env::File& file, uint64_t at, uint32_t seed, DirectoryItem& item) {
-  std::string bytes(kItemGuessBytes, '\0');
+  std::string bytes(kItemFirstReadBytes, '\0');
   const auto read = [&] { return file.read(at, bytes); };
   auto bytes_read = read_with_retries(read);
   RETURN_IF_ERROR(bytes_read);
@@ -142,12 +142,12 @@ Status read_item(env::File& file, uint64_t at, uint32_t seed, DirectoryItem& ite
 constexpr size_t kSmallPayloadBytes = 2 * 1024;
 // A batch's buffer is normally reused for the next batch. A buffer larger than this size is freed
 // if the batch filled at most a quarter of the buffer.
-constexpr size_t kKeptBytes = 1024 * 1024;
+constexpr size_t kReusedBufferBytesMax = 1024 * 1024;
 
 void clear_and_trim(std::string& bytes) {
   const bool is_used = bytes.size() > bytes.capacity() / 4;
   bytes.clear();
-  if (bytes.capacity() > kKeptBytes && !is_used) {
+  if (bytes.capacity() > kReusedBufferBytesMax && !is_used) {
     shrink_to_fit(bytes);
   }
 }
@@ -814,7 +814,7 @@ void SegmentedWal::arm_timer() {
   if (timer_id_ != env::TimerId::kNone || !(needs_durable_marker || interval)) {
     return;
   }
-  const Duration after = interval ? options_.sync_interval : kMarkAfter;
+  const Duration after = interval ? options_.sync_interval : kIdleMarkerDelay;
   timer_id_ = timer_.start(clock_.now() + after, [this] { on_timer(); });
 }
 
@@ -822,7 +822,7 @@ void SegmentedWal::on_timer() {
   timer_id_ = env::TimerId::kNone;
   if (options_.sync == SyncPolicy::kInterval) {
     sync_due_ = true;
-  } else if (inflight_ == nullptr && clock_.now() >= last_write_ + kMarkAfter) {
+  } else if (inflight_ == nullptr && clock_.now() >= last_write_ + kIdleMarkerDelay) {
     durable_marker_due_ = true;
   } else {
     arm_timer();
@@ -1045,7 +1045,7 @@ Result<std::vector<Record>> SegmentedWal::read(GroupId id, Index first, Index la
     return Status{Code::kInvalidArgument, "the entry is beyond the end of the log"};
   }
   LogRead read{last, bytes_max};
-  const Instant end = clock_.now() + kReadTime;
+  const Instant end = clock_.now() + kReadTimeSlice;
   for (Index at = first; at <= last; at = first + read.records.size()) {
     const Status status = read_run(*group, at, read);
     if (!status.ok()) {
@@ -1122,7 +1122,7 @@ void SegmentedWal::collect_garbage() {
   MaintenanceBudget budget{
       .bytes = limits::kWalMaintenanceBytesMax,
       .entries = std::max(kRelocatedEntriesMin, open_->batch.bytes() / kBytesPerRelocatedEntry),
-      .deadline = clock_.now() + kReadTime};
+      .deadline = clock_.now() + kReadTimeSlice};
   for (size_t i = 0; i + 1 < segments_.size() && budget.bytes > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_segment_) {

@@ -14,7 +14,7 @@ namespace {
 constexpr std::string_view kSegmentPrefix = "segment-";
 constexpr std::string_view kSparePrefix = "spare-";
 constexpr std::string_view kNewestPrefix = "newest-";
-constexpr std::string_view kFillingSuffix = ".new";
+constexpr std::string_view kPreallocatingSuffix = ".new";
 // Writing to a sparse file is slow, so the files for future segments ("spares") are filled with
 // zeros in advance, in pieces of this size. A piece takes less time than two small flushes, so a
 // flush that has to wait for it is not delayed much.
@@ -184,7 +184,7 @@ void Segments::preallocate_spare() {
     return;
   }
   prealloc_number_ = next_spare_++;
-  const std::string name = path(spare_name(prealloc_number_)) + std::string(kFillingSuffix);
+  const std::string name = path(spare_name(prealloc_number_)) + std::string(kPreallocatingSuffix);
   auto file = disk_.open(name, env::OpenMode::kCreate);
   if (!file.ok()) {
     return;  // without a spare, the next segment is a new file, which is only slower
@@ -244,7 +244,7 @@ void Segments::preallocate_chunk() {
 void Segments::finish_spare() {
   const std::string ready = path(spare_name(prealloc_number_));
   if (spares_.size() >= options_.spare_segments ||
-      !disk_.rename(ready + std::string(kFillingSuffix), ready).ok()) {
+      !disk_.rename(ready + std::string(kPreallocatingSuffix), ready).ok()) {
     abort_spare();
     return;
   }
@@ -256,7 +256,7 @@ void Segments::finish_spare() {
 void Segments::abort_spare() {
   // Delete the partly preallocated file. A new one is begun when the next segment starts.
   last_prealloc_file_ = std::move(prealloc_file_);
-  (void)disk_.remove(path(spare_name(prealloc_number_)) + std::string(kFillingSuffix));
+  (void)disk_.remove(path(spare_name(prealloc_number_)) + std::string(kPreallocatingSuffix));
 }
 
 Segment* Segments::find_by_batch(uint64_t batch) {

@@ -83,7 +83,8 @@ class FileSnapshotStore final : public SnapshotStore {
                ObjectLifetime::AliveToken caller_alive, Done done);
 
  private:
-  using Wholes = std::vector<std::shared_ptr<CompleteSnapshot>>;  // sorted by index, then term
+  using CompleteSnapshots =
+      std::vector<std::shared_ptr<CompleteSnapshot>>;  // sorted by index, then term
 
   Status load_partial(const std::string& name);
   Status load_complete(std::map<GroupId, std::vector<SnapshotInfo>>& found);
@@ -100,7 +101,7 @@ class FileSnapshotStore final : public SnapshotStore {
   env::Disk& disk_;
   std::string directory_;
   std::vector<std::string> messages_;
-  std::map<GroupId, Wholes> complete_;
+  std::map<GroupId, CompleteSnapshots> complete_;
   std::map<GroupId, PartialSnapshot> partial_;
   std::multiset<std::string> publishing_;  // names with a rename in progress
   ObjectLifetime lifetime_;
@@ -264,7 +265,7 @@ Status FileSnapshotStore::load_partial(const std::string& name) {
 }
 
 void FileSnapshotStore::insert(const SnapshotInfo& info) {
-  Wholes& snapshots = complete_[info.group];
+  CompleteSnapshots& snapshots = complete_[info.group];
   std::erase_if(snapshots,
                 [&](const auto& snapshot) { return is_same_snapshot(snapshot->info, info); });
   const auto at = std::find_if(snapshots.begin(), snapshots.end(), [&](const auto& snapshot) {
@@ -465,7 +466,7 @@ void FileSnapshotStore::prune(GroupId group) {
   if (at == complete_.end()) {
     return;
   }
-  Wholes& snapshots = at->second;
+  CompleteSnapshots& snapshots = at->second;
   const auto newest = std::find_if(snapshots.rbegin(), snapshots.rend(),
                                    [](const auto& snapshot) { return !snapshot->damaged; });
   if (newest == snapshots.rend()) {
@@ -506,10 +507,10 @@ Result<std::unique_ptr<SnapshotStore>> SnapshotStore::open(env::Disk& disk,
 namespace {
 
 constexpr std::string_view kSnapshotMagic = "qSh\x01";
-constexpr std::string_view kFootMagic = "qSf\x01";
+constexpr std::string_view kFooterMagic = "qSf\x01";
 constexpr uint32_t kSnapshotVersion = 1;
 // The maximum number of blocks that are read from the file in one call.
-constexpr uint64_t kBlocksAtOnce = 16;
+constexpr uint64_t kBlocksPerRead = 16;
 
 Status corruption_error(const char* part_name) {
   return {Code::kCorrupted, std::string("a snapshot's ") + part_name + " cannot be read"};
@@ -536,20 +537,20 @@ Status read_exactly(env::File& file, uint64_t at, std::span<char> out, const cha
 Result<uint32_t> read_footer(env::File& file, SnapshotInfo& info) {
   const auto size = file.size();
   RETURN_IF_ERROR(size);
-  std::string bytes(kSnapshotFootBytes, '\0');
-  if (*size < kSnapshotHeadBytes + kSnapshotFootBytes) {
+  std::string bytes(kSnapshotFooterBytes, '\0');
+  if (*size < kSnapshotHeadBytes + kSnapshotFooterBytes) {
     return corruption_error("foot");
   }
-  RETURN_IF_ERROR(read_exactly(file, *size - kSnapshotFootBytes, bytes, "foot"));
+  RETURN_IF_ERROR(read_exactly(file, *size - kSnapshotFooterBytes, bytes, "foot"));
   Reader in(std::string_view(bytes).substr(4));
   const uint32_t crc = in.u32();
   info.bytes = in.u64();
   const uint32_t body_crc = in.u32();
   const SnapshotLayout layout{info.header.size()};
   // `info.bytes` is compared with the size first, so that footer_offset() cannot overflow.
-  if (bytes.substr(0, 4) != kFootMagic ||
+  if (bytes.substr(0, 4) != kFooterMagic ||
       crc != crc32c(std::string_view(bytes).substr(8), checksum_seed(info)) || info.bytes > *size ||
-      layout.footer_offset(info.bytes) + kSnapshotFootBytes != *size) {
+      layout.footer_offset(info.bytes) + kSnapshotFooterBytes != *size) {
     return corruption_error("foot");
   }
   return body_crc;
@@ -557,7 +558,7 @@ Result<uint32_t> read_footer(env::File& file, SnapshotInfo& info) {
 
 // A snapshot file is synced each time this much has been written. One large sync at the end would
 // delay the syncs of the log, which clients wait for.
-constexpr uint64_t kSyncEachBytes = 512 * 1024;
+constexpr uint64_t kBytesPerSync = 512 * 1024;
 constexpr size_t kFileBlockBytes = env::File::kBlockBytes;
 
 }  // namespace
@@ -600,7 +601,7 @@ bool is_block_intact(std::string_view framed, uint64_t block, uint32_t seed) {
 }
 
 std::string encode_snapshot_footer(const SnapshotInfo& info, uint32_t body_crc) {
-  std::string bytes(kFootMagic);
+  std::string bytes(kFooterMagic);
   Writer out(bytes);
   out.u32(0);
   out.u64(info.bytes);
@@ -670,8 +671,8 @@ Result<SnapshotInfo> verify_snapshot(env::File& file) {
   const auto body_crc = read_footer(file, *info);
   RETURN_IF_ERROR(body_crc);
   uint32_t crc = 0;
-  for (uint64_t at = 0; at < info->bytes; at += kBlocksAtOnce * kBlockBytes) {
-    const auto piece = read_body(file, *info, at, kBlocksAtOnce * kBlockBytes);
+  for (uint64_t at = 0; at < info->bytes; at += kBlocksPerRead * kBlockBytes) {
+    const auto piece = read_body(file, *info, at, kBlocksPerRead * kBlockBytes);
     RETURN_IF_ERROR(piece);
     crc = crc32c(*piece, crc);
   }
@@ -695,7 +696,7 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
   uint64_t block = offset / kBlockBytes;
   const uint64_t block_end = SnapshotLayout::blocks_of(end);
   while (block < block_end) {
-    const uint64_t last = std::min(block + kBlocksAtOnce, block_end);
+    const uint64_t last = std::min(block + kBlocksPerRead, block_end);
     const uint64_t body_end = std::min(last * kBlockBytes, info.bytes);
     const uint64_t at = layout.block_offset(block);
     std::string framed(layout.footer_offset(body_end) - at, '\0');
@@ -763,7 +764,7 @@ void SnapshotBlockWriter::add(std::string_view body, Done done) {
     error_ = file_->write_blocking(file_offset_ + blocks.size(), pending_);
   }
   unsynced_ += blocks.size();
-  const bool should_sync = unsynced_ >= kSyncEachBytes;
+  const bool should_sync = unsynced_ >= kBytesPerSync;
   if (should_sync) {
     unsynced_ = 0;
   }

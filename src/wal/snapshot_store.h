@@ -91,7 +91,7 @@ class SnapshotStore {
 inline constexpr size_t kBlockBytes = 64 * 1024;
 inline constexpr size_t kBlockHeadBytes = 4;
 inline constexpr size_t kSnapshotHeadBytes = 40;
-inline constexpr size_t kSnapshotFootBytes = 32;
+inline constexpr size_t kSnapshotFooterBytes = 32;
 
 // Computes the file offsets of the blocks and the footer from the size of SnapshotInfo::header.
 struct SnapshotLayout {

@@ -20,20 +20,20 @@ class Flags {
     const auto entry = database_.get("flag:" + name, {.level = quorate::ReadLevel::kEventual});
     return entry.ok() && entry->value == "on";
   }
-  struct Seen {
+  struct ObservedFlag {
     bool on = false;
     uint64_t version = 0;
   };
   // For operators: reads the latest value and its version.
-  Seen get_latest(const std::string& name) {
+  ObservedFlag get_latest(const std::string& name) {
     const auto entry = database_.get("flag:" + name);
     if (!entry.ok()) {
-      return Seen{};
+      return ObservedFlag{};
     }
-    return Seen{entry->value == "on", entry->version};
+    return ObservedFlag{entry->value == "on", entry->version};
   }
   // Returns false if another client has changed the flag since it was read.
-  bool set(const std::string& name, bool on, const Seen& seen) {
+  bool set(const std::string& name, bool on, const ObservedFlag& seen) {
     quorate::PutOptions options;
     options.if_absent = seen.version == 0;
     options.if_version = seen.version;
@@ -52,7 +52,7 @@ int main(int count, char** arguments) {
   Flags there(*cluster.back());
 
   example::check(!there.is_on("new-checkout"), "a flag that was never set is off");
-  const Flags::Seen seen = here.get_latest("new-checkout");
+  const Flags::ObservedFlag seen = here.get_latest("new-checkout");
   example::check(here.set("new-checkout", true, seen), "turned on");
   example::check(!there.set("new-checkout", false, seen),
                  "a write based on a stale read is rejected");

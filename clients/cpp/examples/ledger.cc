@@ -20,8 +20,8 @@ using quorate::Task;
 namespace {
 
 constexpr int kAccounts = 8;
-constexpr int64_t kEach = 1'000;
-constexpr int kClerks = 16;
+constexpr int64_t kInitialBalance = 1'000;
+constexpr int kTransferThreads = 16;
 
 // Keys with the same {tag} are in one group, so one transaction can change several of them.
 struct Ledger {
@@ -97,14 +97,14 @@ int main(int count, char** arguments) {
   Ledger ledger{*client};
   Client::Pairs accounts;
   for (int number = 0; number < kAccounts; ++number) {
-    accounts.emplace_back(ledger.account(number), std::to_string(kEach));
+    accounts.emplace_back(ledger.account(number), std::to_string(kInitialBalance));
   }
   example::must(client->put_many(accounts, {.if_absent = true}).wait(), "put_many");
   const auto watch = example::must(client->watch(ledger.moves()).wait(), "watch");
 
   Pending<int64_t> heard = listener(*watch).start();
   std::vector<Pending<int64_t>> clerks;
-  for (int number = 0; number < kClerks; ++number) {
+  for (int number = 0; number < kTransferThreads; ++number) {
     clerks.push_back(clerk(ledger, number).start());
   }
   std::this_thread::sleep_for(std::chrono::seconds(count > 2 ? std::stoi(arguments[2]) : 1));
@@ -115,7 +115,8 @@ int main(int count, char** arguments) {
   }
   const std::string counted = example::must(client->entry(ledger.moves()).wait(), "entry").value;
   example::check(counted == std::to_string(moves), "each transfer was applied once");
-  example::check(sum_of(ledger) == kAccounts * kEach, "the total number of coins is unchanged");
+  example::check(sum_of(ledger) == kAccounts * kInitialBalance,
+                 "the total number of coins is unchanged");
   example::must(client->remove(ledger.moves()).wait(), "remove");
   example::check(example::must(heard.wait(), "the listener") == moves,
                  "the watch reported each transfer once");

@@ -76,7 +76,7 @@ constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
     {"end", "KEY"},
     {"when", "WHEN"}};
 
-constexpr size_t kMany = limits::kBatchItemsMax;
+constexpr size_t kVariadicArgsMax = limits::kBatchItemsMax;
 
 // Returns `command` with a default summary, detailed help, and a flag for each optional field. All
 // three come from `verb`, the declaration of the request that the command sends. The result points
@@ -139,8 +139,9 @@ Command make_command(const CommandDefinition& row,
   const auto words = static_cast<size_t>(std::ranges::count(row.usage, ' ') + !row.usage.empty());
   const auto optional = static_cast<size_t>(std::ranges::count(row.usage, '['));
   const bool is_variadic = row.usage.find("...") != std::string_view::npos;
-  return with_verb_help(kv::kInfoOf<V>, {row.name, row.usage, row.summary, row.help, row.flags,
-                                         words - optional, is_variadic ? kMany : words, run});
+  return with_verb_help(kv::kInfoOf<V>,
+                        {row.name, row.usage, row.summary, row.help, row.flags, words - optional,
+                         is_variadic ? kVariadicArgsMax : words, run});
 }
 
 const Command kKvCommands[] = {
@@ -171,7 +172,7 @@ const Command kKvCommands[] = {
          "Compare and set: store a value if a condition holds."},
         kv_cas),
     {"exists", "KEY...", "Check that keys exist; exit code 1 if one does not.",
-     "Example:\n  quorate kv exists ready && start", kReadFlags, 1, kMany, kv_exists},
+     "Example:\n  quorate kv exists ready && start", kReadFlags, 1, kVariadicArgsMax, kv_exists},
     {"ttl", "KEY", "Show when a key expires.", "Example:\n  quorate kv ttl session:42", kReadFlags,
      1, 1, kv_ttl},
     make_command<kv::Touch>({"touch", "KEY",
@@ -201,7 +202,7 @@ const Command kKvCommands[] = {
                                .flags = kPutManyFlags},
                               kv_put_many),
     {"get-many", "KEY...", "Print several keys and their values, skipping missing keys.",
-     "Example:\n  quorate kv get-many a b c", kReadFlags, 1, kMany, kv_get_many},
+     "Example:\n  quorate kv get-many a b c", kReadFlags, 1, kVariadicArgsMax, kv_get_many},
     make_command<kv::TouchMany>(
         {"touch-many", "KEY...", "Example:\n  quorate kv touch-many s:1 s:2 --ttl 30m"}),
     make_command<kv::Scan>({"scan", "[PREFIX]",

@@ -499,7 +499,7 @@ using client::HttpResponse;
 namespace {
 
 // The server sends a progress event every 5 s, so a longer silence means that the node is lost.
-constexpr Duration kSilence = Duration::seconds(15);
+constexpr Duration kWatchIdleTimeout = Duration::seconds(15);
 
 std::string describe_txn_results(const json::object& body, bool conditions_held) {
   std::string text = conditions_held ? "then" : "else";
@@ -623,9 +623,9 @@ ExitCode kv_watch(CommandContext& context) {
       url.add("after", after);
     }
     printer.reset_buffer();
-    const Status status = context.stream({.target = url.text()}, kSilence, [&](std::string chunk) {
-      return printer.handle_chunk(chunk);
-    });
+    const Status status =
+        context.stream({.target = url.text()}, kWatchIdleTimeout,
+                       [&](std::string chunk) { return printer.handle_chunk(chunk); });
     if (!printer.failure().ok()) {
       return context.fail(printer.failure());
     }

@@ -178,7 +178,7 @@ client::ResponseOrError<V> call_with_wait(CommandContext& context, const V& verb
     if (!http.was_wait_interrupted() || client::time_until(end) == Duration()) {
       return answer;
     }
-    std::this_thread::sleep_for(kPauseBetweenWaits);
+    std::this_thread::sleep_for(kWaitRetryDelay);
   }
 }
 

@@ -17,7 +17,7 @@ namespace quorate::cli {
 [[nodiscard]] ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io);
 
 // The pause before a blocking lock request is sent again after its connection was lost.
-inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
+inline constexpr std::chrono::milliseconds kWaitRetryDelay(50);
 
 [[nodiscard]] ExitCode lock_list(CommandContext& context);
 [[nodiscard]] ExitCode lock_info(CommandContext& context);

@@ -198,7 +198,7 @@ void Child::signal_all(int number) const {
 class LockAcquisition {
  public:
   using Clock = client::LeaseClock;
-  using IsOver = std::function<bool()>;
+  using ShouldGiveUp = std::function<bool()>;
 
   // The strings that `items` point to must outlive the LockAcquisition.
   LockAcquisition(const CommandContext& context, const std::string& owner, LockItems items);
@@ -208,7 +208,7 @@ class LockAcquisition {
   void record_prior_holds(const service::lock::OwnerDetails& owner);
   // Acquires the locks, waiting up to `wait`, and returns the fencing token. REQUIRES: the lock
   // owner, which holds the locks under one lease, has been created in the cluster.
-  [[nodiscard]] Result<uint64_t> acquire(Duration wait, const IsOver& is_over);
+  [[nodiscard]] Result<uint64_t> acquire(Duration wait, const ShouldGiveUp& is_over);
   // Cancels the wait, or releases what was granted. Another thread may call this during acquire(),
   // which then sends no further requests. Each request of this function ends within `timeout`.
   void withdraw(Duration timeout);
@@ -237,7 +237,7 @@ class LockAcquisition {
   // those it held before. This is needed once the cluster has forgotten the request's idempotency
   // key.
   [[nodiscard]] Result<AcquireOutcome> query_outcome(client::HttpClient& http,
-                                                     const IsOver& is_over) const;
+                                                     const ShouldGiveUp& is_over) const;
   // Resends an acquire request with the same idempotency key, only to learn its outcome. If the
   // request is still queued for the locks, it stays queued, and this call does not wait for it.
   [[nodiscard]] Result<AcquireOutcome> poll_acquire(client::HttpClient& http,
@@ -272,7 +272,7 @@ void LockAcquisition::record_prior_holds(const lock::OwnerDetails& owner) {
 // lock is acquired only once. This loop sends a new request, with the remaining wait time, in two
 // cases: a node cancelled the wait because the connection closed, or the idempotency key has
 // expired.
-Result<uint64_t> LockAcquisition::acquire(Duration wait, const IsOver& is_over) {
+Result<uint64_t> LockAcquisition::acquire(Duration wait, const ShouldGiveUp& is_over) {
   const Clock::time_point end = Clock::now() + client::nanos(wait);
   for (;;) {
     const Duration remaining = time_until(end);
@@ -313,12 +313,12 @@ Result<uint64_t> LockAcquisition::acquire(Duration wait, const IsOver& is_over) 
     if (!should_retry || Clock::now() >= end || is_over()) {
       return answer;
     }
-    std::this_thread::sleep_for(kPauseBetweenWaits);
+    std::this_thread::sleep_for(kWaitRetryDelay);
   }
 }
 
 Result<LockAcquisition::AcquireOutcome> LockAcquisition::query_outcome(
-    client::HttpClient& http, const IsOver& is_over) const {
+    client::HttpClient& http, const ShouldGiveUp& is_over) const {
   const auto owner =
       send(http, lock::GetOwner{owner_ref_}, {.idempotent = true, .is_cancelled = is_over});
   RETURN_IF_ERROR(owner);
@@ -414,8 +414,8 @@ class LeaseRenewer {
   // The renewing thread runs the callback whenever a renewal reports that one of the owner's locks
   // was force-released. If the callback returns false, the lock counts as lost. After an error, the
   // callback runs again after the next renewal.
-  using Holds = std::function<Result<bool>(client::HttpClient& http)>;
-  void set_hold_check(Holds holds);
+  using StillHeldCheck = std::function<Result<bool>(client::HttpClient& http)>;
+  void set_hold_check(StillHeldCheck holds);
   [[nodiscard]] bool lost() const;
 
  private:
@@ -428,7 +428,7 @@ class LeaseRenewer {
   std::mutex mutex_;
   std::condition_variable wake_;
   bool is_stopping_ = false;  // this and the next member are guarded by mutex_
-  Holds holds_;
+  StillHeldCheck holds_;
   uint64_t last_broken_count_ = 0;  // only used by the thread
   std::thread thread_;
 };
@@ -451,13 +451,13 @@ LeaseRenewer::~LeaseRenewer() {
   thread_.join();
 }
 
-void LeaseRenewer::set_hold_check(Holds holds) {
+void LeaseRenewer::set_hold_check(StillHeldCheck holds) {
   const std::lock_guard guard(mutex_);
   holds_ = std::move(holds);
 }
 
 bool LeaseRenewer::still_holds_locks(client::HttpClient& http, uint64_t broken_count) {
-  Holds holds;
+  StillHeldCheck holds;
   {
     const std::lock_guard guard(mutex_);
     holds = holds_;

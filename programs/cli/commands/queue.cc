@@ -116,8 +116,8 @@ namespace queue = service::queue;
 namespace {
 
 // --lines sends this many messages in one request.
-constexpr size_t kLinesAtOnce = 1'000;
-constexpr size_t kLineBytesAtOnce = limits::kRequestBytesMax / 4;
+constexpr size_t kLinesPerRequest = 1'000;
+constexpr size_t kLineBytesPerRequest = limits::kRequestBytesMax / 4;
 
 // Sends each line of standard input as one message. --key, --delay and --ttl apply to all of them.
 ExitCode produce_lines(CommandContext& context) {
@@ -142,7 +142,8 @@ ExitCode produce_lines(CommandContext& context) {
     batch.messages.push_back({.body = line, .key = key, .delay = *delay, .ttl = *ttl});
     bytes += line.size();
     at = end + 1;
-    if (batch.messages.size() == kLinesAtOnce || bytes > kLineBytesAtOnce || at >= input->size()) {
+    if (batch.messages.size() == kLinesPerRequest || bytes > kLineBytesPerRequest ||
+        at >= input->size()) {
       if (const Status status = call_verb(context, batch, {"--fence", "--fence-domain"});
           !status.ok()) {
         context.report_partial_progress("sent", sent);

@@ -34,7 +34,8 @@ constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
                                                 "bench", "export",  "worker"};
 // These commands are hidden from the command line. They are only called through the APIs, by
 // workers and by "quorate stream export".
-constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
+constexpr std::string_view kHiddenCommands[] = {"take",  "complete", "end",
+                                                "leave", "beat",     "state"};
 
 constexpr ExternalProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
                                      "quorate-stream"};
@@ -261,8 +262,8 @@ std::span<const Command> stream_commands() {
   static const std::vector<Command> kAll = [] {
     std::vector<Command> commands = verb_commands(service::describe_stream(), kStreamCommands);
     std::erase_if(commands, [](const Command& command) {
-      return std::find(std::begin(kNotForPeople), std::end(kNotForPeople), command.name) !=
-             std::end(kNotForPeople);
+      return std::find(std::begin(kHiddenCommands), std::end(kHiddenCommands), command.name) !=
+             std::end(kHiddenCommands);
     });
     return commands;
   }();

@@ -96,11 +96,11 @@ ExitCode show_run(CommandContext& context) {
 }
 
 ExitCode wait_for_run(CommandContext& context) {
-  client::HttpClient http = context.blocking_client(kRunWait);
+  client::HttpClient http = context.blocking_client(kRunLongPollTimeout);
   while (true) {
     const auto run = client::call_verb(
         http, task::Wait{context.arguments().words[0]}, {.idempotent = true, .is_blocking = true},
-        fields_from_flags(context, {"--pool"}, client::wait_field(kRunWait)));
+        fields_from_flags(context, {"--pool"}, client::wait_field(kRunLongPollTimeout)));
     if (!run.ok()) {
       return context.fail(run.status());
     }
@@ -229,9 +229,9 @@ namespace task = service::task;
 
 namespace {
 
-constexpr size_t kTasksOfBatch = 1'000;
+constexpr size_t kTasksPerBatch = 1'000;
 // The column at which a task's name starts, after its number and its verdict.
-constexpr size_t kIndentOfTask = 18;
+constexpr size_t kTaskNameColumn = 18;
 
 // Formats one task, such as "    7  failed     shrink(a.png)  2.1 s  on build-3, 2 attempts".
 std::string describe_task(const task::TaskView& task) {
@@ -259,7 +259,7 @@ std::string describe_task(const task::TaskView& task) {
   }
   for (const std::string_view line : {result.message, std::string_view(task.why.text)}) {
     if (!line.empty()) {
-      text += "\n" + std::string(kIndentOfTask, ' ') + escape_for_terminal(line);
+      text += "\n" + std::string(kTaskNameColumn, ' ') + escape_for_terminal(line);
     }
   }
   return text + "\n";
@@ -268,7 +268,7 @@ std::string describe_task(const task::TaskView& task) {
 // Formats the output of a task, indented below its line. Gzip output is not unpacked here; `quorate
 // test output` does that.
 std::string describe_output(std::string_view output) {
-  const std::string indent(kIndentOfTask, ' ');
+  const std::string indent(kTaskNameColumn, ' ');
   if (output.starts_with("\x1f\x8b")) {
     return indent + "| (compressed: see the web console, or run 'quorate test output')\n";
   }
@@ -340,7 +340,7 @@ ExitCode run_submit(CommandContext& context) {
   const std::vector<std::string> lines = lines_of(*text);
   size_t done = 0;
   do {
-    const size_t end = std::min(done + kTasksOfBatch, lines.size());
+    const size_t end = std::min(done + kTasksPerBatch, lines.size());
     std::deque<std::string> payloads;
     submit.tasks.assign(end - done, task_defaults);
     for (size_t at = done; at < end; ++at) {
@@ -380,11 +380,11 @@ ExitCode run_results(CommandContext& context) {
 
 ExitCode run_follow(CommandContext& context) {
   task::ListEvents query = {.run = context.arguments().words[0], .only_ends = true};
-  client::HttpClient http = context.blocking_client(kRunWait);
+  client::HttpClient http = context.blocking_client(kRunLongPollTimeout);
   for (bool ended = false; !ended;) {
-    const auto updates =
-        client::call_verb(http, query, {.idempotent = true, .is_blocking = true},
-                          fields_from_flags(context, {"--pool"}, client::wait_field(kRunWait)));
+    const auto updates = client::call_verb(
+        http, query, {.idempotent = true, .is_blocking = true},
+        fields_from_flags(context, {"--pool"}, client::wait_field(kRunLongPollTimeout)));
     if (const Status status = print_items(context, updates, "tasks"); !status.ok()) {
       return context.fail(status);
     }

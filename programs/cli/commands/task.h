@@ -23,7 +23,7 @@ inline constexpr FlagSpec kPoolFlag = {"--pool", "POOL", "the worker pool (defau
 
 // The duration of one long poll while a command waits for a run to end. It is short, so that if the
 // node hangs, the command can switch to another node within --timeout.
-inline constexpr Duration kRunWait = Duration::seconds(5);
+inline constexpr Duration kRunLongPollTimeout = Duration::seconds(5);
 
 // The subcommands of "quorate runs" that deal with the tasks of one run or suite.
 [[nodiscard]] ExitCode run_submit(CommandContext& context);

@@ -23,7 +23,7 @@ namespace {
 namespace json = boost::json;
 using SteadyTime = std::chrono::steady_clock::time_point;
 
-constexpr Duration kAskTimeout = Duration::millis(900);
+constexpr Duration kMetricsRequestTimeout = Duration::millis(900);
 
 struct MetricsSample {
   bool answered = false;
@@ -107,8 +107,8 @@ constexpr MetricColumnSpec kColumns[] = {
 };
 
 // Columns that are hidden first if the terminal is too narrow.
-constexpr std::string_view kFirstToGo[] = {"sent/s", "log/s",  "syncs/s", "conns",
-                                           "http",   "resp/s", "http/s"};
+constexpr std::string_view kLowPriorityColumns[] = {"sent/s", "log/s",  "syncs/s", "conns",
+                                                    "http",   "resp/s", "http/s"};
 
 // A lock metric, summed over the whole cluster. Per-node values would jump at every leader change,
 // because each node reports only the locks of the groups that it leads.
@@ -191,7 +191,7 @@ class TopDashboard {
       locks +=
           "  " + format_metric(lock_metric_value(row), Unit::kCount) + " " + std::string(row.title);
     }
-    rows = fit_to_width(std::move(rows), kFirstToGo, width);
+    rows = fit_to_width(std::move(rows), kLowPriorityColumns, width);
     const bool has_address = rows[0][1] == "http";
     return summary() + "\n" + locks + "\n\n" + table(rows, has_address ? 3 : 2);
   }
@@ -256,8 +256,8 @@ class TopDashboard {
     client::Options options = context_.client_options();
     options.nodes = {node.http};
     options.discovery = nullptr;
-    options.timeout = kAskTimeout;
-    options.attempt_timeout = kAskTimeout;
+    options.timeout = kMetricsRequestTimeout;
+    options.attempt_timeout = kMetricsRequestTimeout;
     client::HttpClient& client = client_of(node, options);
     const Result<client::HttpResponse> response =
         client.call({.target = "/metrics", .idempotent = true});

@@ -20,9 +20,9 @@ struct ShardableFiles {
   std::vector<std::string> files;
   std::string unshardable_reason;  // why the files cannot be split; empty if they can
 };
-constexpr const char* kOfCoverage = "coverage is measured over all tests";
-constexpr const char* kOfSetup = "a global setup or teardown must run once";
-constexpr const char* kOfListing = "its test files could not be listed";
+constexpr const char* kCoverageReason = "coverage is measured over all tests";
+constexpr const char* kGlobalSetupReason = "a global setup or teardown must run once";
+constexpr const char* kListingFailedReason = "its test files could not be listed";
 
 // A Node script that prints the project's test files, one per line. Its last line says what
 // prevents splitting them into shards: "coverage", "setup" (a global setup) or "none".
@@ -114,16 +114,16 @@ ShardableFiles list_jest_files(LaunchSpec command, const SuiteRequest& request) 
   };
   const boost::json::array& projects = array_of(shown_config, "configs");
   if (bool_of(global, "collectCoverage")) {
-    return {files, kOfCoverage};
+    return {files, kCoverageReason};
   }
   if (has_setup(global) || std::any_of(projects.begin(), projects.end(), has_setup)) {
-    return {files, kOfSetup};
+    return {files, kGlobalSetupReason};
   }
   if (std::atoi(text_of(shown_config, "version").c_str()) < kVersionWithShards ||
       text_of(global, "testSequencer").find("@jest/test-sequencer") == std::string::npos) {
     return {files, "this Jest version or its test sequencer may not support shards"};
   }
-  return {files, files.empty() ? kOfListing : ""};
+  return {files, files.empty() ? kListingFailedReason : ""};
 }
 
 ShardableFiles list_vitest_files(LaunchSpec command, const SuiteRequest& request) {
@@ -132,13 +132,13 @@ ShardableFiles list_vitest_files(LaunchSpec command, const SuiteRequest& request
       concat({""}, split_lines(capture_stdout(command).value_or("")));
   const std::vector<std::string> files = filter_absolute_paths(lines);
   if (lines.back() == "coverage") {
-    return {files, kOfCoverage};
+    return {files, kCoverageReason};
   }
   if (lines.back() == "setup") {
-    return {files, kOfSetup};
+    return {files, kGlobalSetupReason};
   }
   if (lines.back() != "none" || files.empty()) {
-    return {files, kOfListing};
+    return {files, kListingFailedReason};
   }
   return {files, ""};
 }
@@ -151,10 +151,10 @@ Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteReque
                                     std::vector<std::string> base_args,
                                     ShardableFiles (*list_files)(LaunchSpec, const SuiteRequest&)) {
   const std::string name(adapter.name);
-  constexpr std::string_view kWithoutTests[] = {"--listTests", "--showConfig", "--clearCache",
+  constexpr std::string_view kNonTestFlags[] = {"--listTests", "--showConfig", "--clearCache",
                                                 "--listTags",  "--init",       "--version"};
   for (const std::string& word : request.words) {
-    if (is_one_of(word, kWithoutTests)) {
+    if (is_one_of(word, kNonTestFlags)) {
       return Status(Code::kInvalidArgument, word + " runs no test; call " + name + " itself");
     }
     if (word.starts_with("--outputFile") || word == "--watch" || word == "--watchAll") {

@@ -33,14 +33,14 @@ constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail"
 // lower case and lose any namespace prefix. The children of an unknown element are still copied, so
 // that a failure nested in it is not missed.
 void copy_known_elements(const Element& from, Element& to) {
-  constexpr std::string_view kOthers[] = {"testsuites", "testsuite",  "testcase",
-                                          "skipped",    "system-out", "system-err"};
+  constexpr std::string_view kNonFailureTags[] = {"testsuites", "testsuite",  "testcase",
+                                                  "skipped",    "system-out", "system-err"};
   for (const auto& [written, child] : from) {
     const std::string tag = lower_case(written.substr(written.rfind(':') + 1));
     if (tag == "<xmlattr>") {
       continue;
     }
-    if (!is_one_of(tag, kJunitFailures) && !is_one_of(tag, kOthers)) {
+    if (!is_one_of(tag, kJunitFailures) && !is_one_of(tag, kNonFailureTags)) {
       copy_known_elements(child, to);
       continue;
     }

@@ -45,7 +45,7 @@ struct RunOptions {
   size_t failures_max = 0;    // stop after this many failures; zero: never
   LaunchSpec pytest_command;  // the command that starts a pytest worker
   bool keeps_output = false;  // keep the output of passed tests too
-  FamilySplitting family_splitting = FamilySplitting::kDivided;
+  FamilySplitting family_splitting = FamilySplitting::kSplitAcrossProcesses;
 };
 
 class LocalRun final : public RunProgressView {

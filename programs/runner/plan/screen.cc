@@ -10,7 +10,7 @@ namespace quorate::runner {
 namespace {
 
 constexpr size_t kLabelWidth = 9;
-constexpr size_t kNarrow = 60;  // narrower terminals do not list the running tests
+constexpr size_t kNarrowTerminalWidth = 60;  // narrower terminals do not list the running tests
 constexpr size_t kWidthMax = 110;
 constexpr size_t kBarWidth = 40;
 constexpr size_t kNarrowBarWidth = 15;
@@ -24,7 +24,7 @@ constexpr size_t kBusyWidth = 11;
 // The elapsed time of a running test is shown only after this long.
 constexpr Duration kLong = Duration::seconds(1);
 // The estimated remaining time is hidden if it is shorter than this, to avoid "0.00 s left".
-constexpr Duration kShortest = Duration::millis(50);
+constexpr Duration kShownEstimateMin = Duration::millis(50);
 
 std::string_view outcome_label(Outcome outcome) {
   if (outcome == Outcome::kCrashed) {
@@ -147,7 +147,7 @@ std::string ScreenFormatter::update_text(RecordId test) const {
     return text + indented(report.output, 4);
   }
   const size_t width = std::min(tty_.width, kWidthMax);
-  if (width < kNarrow) {
+  if (width < kNarrowTerminalWidth) {
     return label(word, colour) + truncate_begin(name, width - std::min(width, kLabelWidth)) + "\n";
   }
   const size_t available_width = width - kLabelWidth - kTimeWidth;
@@ -162,7 +162,7 @@ std::string ScreenFormatter::update_text(RecordId test) const {
 
 std::string ScreenFormatter::time_left(Instant now) const {
   const Duration left = run_.expected_remaining(now) / std::max(run_.slots(), 1U);
-  if (run_.expected_duration() == Duration() || left < kShortest) {
+  if (run_.expected_duration() == Duration() || left < kShownEstimateMin) {
     return "";
   }
   return humanize(left) + " left";
@@ -171,7 +171,7 @@ std::string ScreenFormatter::time_left(Instant now) const {
 // Returns the progress bar. RunProgressView is measured in expected running time if durations from
 // earlier runs are known, and otherwise by the number of finished tests or files.
 std::string ScreenFormatter::progress_bar(Instant now) const {
-  const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
+  const size_t width = tty_.width < kNarrowTerminalWidth ? kNarrowBarWidth : kBarWidth;
   const int64_t expected = run_.expected_duration().nanos();
   size_t filled = 0;
   if (expected > 0) {
@@ -256,7 +256,7 @@ std::string ScreenFormatter::worker_lines(Instant now, size_t max) const {
 
 std::string ScreenFormatter::status_area(Instant now) const {
   const TestLedger& ledger = run_.ledger();
-  const bool is_narrow = tty_.width < kNarrow;
+  const bool is_narrow = tty_.width < kNarrowTerminalWidth;
   const std::string gap = is_narrow ? "  " : ", ";
   std::string text = progress_bar(now) + "  ";
   if (run_.planned_tests() == 0) {

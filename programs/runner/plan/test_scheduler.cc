@@ -15,12 +15,12 @@ namespace {
 constexpr Duration kProcessTimeMax = Duration::seconds(1);
 // Batches get shorter towards the end of a run, but their target duration never drops below this
 // value. Otherwise most of the time would be spent on starting processes.
-constexpr Duration kProcessLeast = Duration::millis(20);
+constexpr Duration kProcessTimeMin = Duration::millis(20);
 // The remaining tests are split into about this many batches per CPU slot. Each batch runs in one
 // process.
-constexpr uint32_t kShares = 4;
+constexpr uint32_t kBatchesPerProcessor = 4;
 // Maximum number of tests with an unknown duration in one process, since they may be slow.
-constexpr size_t kUnknownMax = 64;
+constexpr size_t kUnestimatedTasksMax = 64;
 
 }  // namespace
 
@@ -156,10 +156,10 @@ void TestScheduler::add_family_tests(TestProcessSpec& process) {
   if (first_entry.family.empty()) {
     return;
   }
-  const Duration max =
-      std::clamp(expected_remaining_ / (kShares * slots_), kProcessLeast, kProcessTimeMax);
+  const Duration max = std::clamp(expected_remaining_ / (kBatchesPerProcessor * slots_),
+                                  kProcessTimeMin, kProcessTimeMax);
   const size_t unestimated_max =
-      std::clamp<size_t>(waiting_count_ / (kShares * slots_), 1, kUnknownMax);
+      std::clamp<size_t>(waiting_count_ / (kBatchesPerProcessor * slots_), 1, kUnestimatedTasksMax);
   const bool is_unsplit = family_splitting_ == FamilySplitting::kWhole;
   Duration length = first_entry.expected_duration;
   size_t unestimated = first_entry.expected_duration == Duration() ? 1 : 0;

@@ -27,7 +27,7 @@ namespace quorate::runner {
 enum class FamilySplitting : uint8_t {
   // The tests of one GoogleTest program (a "family") are split over several short-lived processes,
   // so that they can run in parallel.
-  kDivided,
+  kSplitAcrossProcesses,
   // The tests of one GoogleTest program all run in one process. Workers use this mode, because the
   // cluster has already split the tests into batches.
   kWhole,
@@ -36,7 +36,7 @@ enum class FamilySplitting : uint8_t {
 class TestScheduler {
  public:
   TestScheduler(uint32_t slots, ResourcePool resources,
-                FamilySplitting family_splitting = FamilySplitting::kDivided);
+                FamilySplitting family_splitting = FamilySplitting::kSplitAcrossProcesses);
 
   TestId add(const TestSpec& test);
   // If there is a dependency cycle, returns a test that can never start because of the cycle.

@@ -92,9 +92,10 @@ std::string_view name_of_signal(int number) {
 }
 
 uint32_t shell_exit_code(const ProcessExit& process_exit) {
-  constexpr int kBySignal = 128;
-  return static_cast<uint32_t>(process_exit.signal == 0 ? process_exit.exit_code
-                                                        : kBySignal + process_exit.signal);
+  constexpr int kSignalExitCodeBase = 128;
+  return static_cast<uint32_t>(process_exit.signal == 0
+                                   ? process_exit.exit_code
+                                   : kSignalExitCodeBase + process_exit.signal);
 }
 
 std::string describe(const ProcessExit& process_exit) {
@@ -170,8 +171,8 @@ namespace {
 constexpr size_t kLinesMax = 10;
 constexpr size_t kMessageBytesMax = 300;
 // Keywords that identify a failed assertion in test output, as in "file.cc:12: Failure".
-constexpr std::array<std::string_view, 5> kMarks = {"Failure", "FAILED:", "Assertion ",
-                                                    "ERROR:", "error:"};
+constexpr std::array<std::string_view, 5> kFailureKeywords = {"Failure", "FAILED:", "Assertion ",
+                                                              "ERROR:", "error:"};
 
 std::string_view trim(std::string_view text) {
   const size_t begin = text.find_first_not_of(" \t\r");
@@ -186,7 +187,7 @@ bool is_digit(char c) { return c >= '0' && c <= '9'; }
 // Returns the position just after the source location "file:12" in a line such as "program:
 // file:12: Failure", or npos if the line reports no failed check.
 size_t find_location_end(std::string_view line) {
-  for (const std::string_view marker : kMarks) {
+  for (const std::string_view marker : kFailureKeywords) {
     const size_t at = line.find(marker);
     if (at == std::string_view::npos) {
       continue;

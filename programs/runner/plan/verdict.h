@@ -38,7 +38,7 @@ void apply_verdict_rules(const VerdictRules& rules, const ProcessExit& process_e
 
 // The prefix of the error message for a program that cannot be executed. Clients check for this
 // prefix in a worker's result, to distinguish that case from a program that ran and failed.
-inline constexpr std::string_view kCannotRun = "cannot run ";
+inline constexpr std::string_view kCannotRunPrefix = "cannot run ";
 
 // Returns a text such as "exit code 3" or "signal 11 (SIGSEGV)".
 [[nodiscard]] std::string describe(const ProcessExit& process_exit);

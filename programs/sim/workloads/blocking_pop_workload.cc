@@ -9,7 +9,7 @@ constexpr size_t kPopWorkers = 6;
 // only if it comes within this time after the pop. Until then, a node requeues the job only if the
 // worker's connection breaks. Later, the node may already have requeued the job, so a second
 // delivery is not a violation.
-constexpr Duration kHeldForCertain = Duration::millis(900);
+constexpr Duration kNoRedeliveryWindow = Duration::millis(900);
 // The maximum time for which a simulated worker stops reading from its socket. It is longer than
 // the one second for which a node tracks the delivery of a popped job.
 constexpr Duration kWorkerStallMax = Duration::seconds(2);
@@ -120,7 +120,7 @@ void BlockingPopWorkload::on_job(const Delivery& delivery, const Delivery& previ
   world_.count(delivered_.insert(delivery.job).second ? "redis_job_delivered"
                                                       : "redis_job_delivered_again");
   undelivered_.erase(delivery.job);
-  if (previous.job != 0 && world_.now() - previous.sent_at < kHeldForCertain) {
+  if (previous.job != 0 && world_.now() - previous.sent_at < kNoRedeliveryWindow) {
     acknowledged_at_.emplace(previous.job, world_.now());
   }
 }

@@ -58,39 +58,42 @@ struct GivenRow {
 };
 
 constexpr TokenUniquenessChecker::GrantKind kNew = TokenUniquenessChecker::GrantKind::kNew;
-constexpr TokenUniquenessChecker::GrantKind kEntered = TokenUniquenessChecker::GrantKind::kEntered;
-constexpr TokenUniquenessChecker::GrantKind kTwice = TokenUniquenessChecker::GrantKind::kTwice;
+constexpr TokenUniquenessChecker::GrantKind kReentered =
+    TokenUniquenessChecker::GrantKind::kReentered;
+constexpr TokenUniquenessChecker::GrantKind kDuplicateToken =
+    TokenUniquenessChecker::GrantKind::kDuplicateToken;
 
 const GivenRow kGivenRows[] = {
     {"each has its own", "a 1 x; b 2 x; a 3 y", kNew},
     {"what was given earlier may be heard later", "a 2 x; b 1 x", kNew},
     // Regression test for seed 700454 of the plan locks. An owner believed that its lease was lost,
     // acquired another lock, and then re-entered the first, which it had held all along.
-    {"an owner enters what it has", "a 67 x; a 72 y; a 67 r:x", kEntered},
-    {"it does so again and again", "a 1 x; a 1 x; a 1 x", kEntered},
-    {"it enters what it has shared with others", "a 1 r:x; b 2 r:x; a 1 r:x", kEntered},
-    {"it enters one of two", "a 1 x y; a 1 y", kEntered},
-    {"it enters two with two tokens", "a 1 x; a 2 y; a 2 x y", kEntered},
+    {"an owner enters what it has", "a 67 x; a 72 y; a 67 r:x", kReentered},
+    {"it does so again and again", "a 1 x; a 1 x; a 1 x", kReentered},
+    {"it enters what it has shared with others", "a 1 r:x; b 2 r:x; a 1 r:x", kReentered},
+    {"it enters one of two", "a 1 x y; a 1 y", kReentered},
+    {"it enters two with two tokens", "a 1 x; a 2 y; a 2 x y", kReentered},
     {"what it had is told with another one, and keeps its token", "a 1 x; a 2 x y; a 1 x",
-     kEntered},
-    {"others may have another lock", "a 1 x; b 2 y; a 1 x", kEntered},
-    {"after it was told that it is lost", "a 1 x; a lost 1; a 1 x", kTwice},
-    {"what it was told after the question is not lost", "a 1 x; a lost 2; a 1 x", kEntered},
-    {"a loss of somebody else", "a 1 x; b lost 0; a 1 x", kEntered},
-    {"to another owner", "a 1 x; b 1 x", kTwice},
-    {"to another owner that shares it", "a 1 r:x; b 1 r:x", kTwice},
-    {"for another lock", "a 1 x; a 1 y", kTwice},
-    {"for another lock too", "a 1 x; a 1 x y", kTwice},
-    {"for one with a greater token", "a 1 x; a 2 y; a 1 x y", kTwice},
-    {"for another owner's lock too", "a 2 x; b 1 y; a 2 x y", kTwice},
-    {"permits are added to those that it has", "a 1 p:x; a 1 p:x", kEntered},
-    {"somebody had it meanwhile", "a 1 x; b 2 x; a 1 x", kTwice},
-    {"somebody shared it meanwhile", "a 1 x; b 2 r:x; a 1 x", kTwice},
-    {"somebody had meanwhile what was shared", "a 1 r:x; b 2 x; a 1 r:x", kTwice},
-    {"somebody had it, and others share it since", "a 1 r:x; b 2 x; c 3 r:x; a 1 r:x", kTwice},
-    {"somebody had it, who heard of it earlier", "b 2 x; a 1 x; a 1 x", kTwice},
-    {"somebody had one of two", "a 1 x; a 2 y; b 3 x; a 2 x y", kTwice},
-    {"after an upgrade", "a 1 r:x; a 2 x; a 1 r:x", kTwice},
+     kReentered},
+    {"others may have another lock", "a 1 x; b 2 y; a 1 x", kReentered},
+    {"after it was told that it is lost", "a 1 x; a lost 1; a 1 x", kDuplicateToken},
+    {"what it was told after the question is not lost", "a 1 x; a lost 2; a 1 x", kReentered},
+    {"a loss of somebody else", "a 1 x; b lost 0; a 1 x", kReentered},
+    {"to another owner", "a 1 x; b 1 x", kDuplicateToken},
+    {"to another owner that shares it", "a 1 r:x; b 1 r:x", kDuplicateToken},
+    {"for another lock", "a 1 x; a 1 y", kDuplicateToken},
+    {"for another lock too", "a 1 x; a 1 x y", kDuplicateToken},
+    {"for one with a greater token", "a 1 x; a 2 y; a 1 x y", kDuplicateToken},
+    {"for another owner's lock too", "a 2 x; b 1 y; a 2 x y", kDuplicateToken},
+    {"permits are added to those that it has", "a 1 p:x; a 1 p:x", kReentered},
+    {"somebody had it meanwhile", "a 1 x; b 2 x; a 1 x", kDuplicateToken},
+    {"somebody shared it meanwhile", "a 1 x; b 2 r:x; a 1 x", kDuplicateToken},
+    {"somebody had meanwhile what was shared", "a 1 r:x; b 2 x; a 1 r:x", kDuplicateToken},
+    {"somebody had it, and others share it since", "a 1 r:x; b 2 x; c 3 r:x; a 1 r:x",
+     kDuplicateToken},
+    {"somebody had it, who heard of it earlier", "b 2 x; a 1 x; a 1 x", kDuplicateToken},
+    {"somebody had one of two", "a 1 x; a 2 y; b 3 x; a 2 x y", kDuplicateToken},
+    {"after an upgrade", "a 1 r:x; a 2 x; a 1 r:x", kDuplicateToken},
 };
 
 TEST(token_checker, tokens_are_classified_as_new_reentered_or_granted_twice) {

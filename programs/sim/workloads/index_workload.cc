@@ -11,7 +11,7 @@ namespace quorate::sim {
 namespace {
 
 constexpr kv::KeyspaceId kSpace{7};
-constexpr GroupId kHome{1};
+constexpr GroupId kKeyspaceGroup{1};
 constexpr Duration kTimeout = Duration::seconds(1);
 constexpr Duration kDocumentTimeout =
     Duration::millis(1'500);  // a process may die before it responds
@@ -68,7 +68,7 @@ LockFrontend* IndexWorkload::random_lock_frontend() {
   NodeId node;
   LockFrontend* const frontend = random_frontend<LockFrontend>(node);
   if (frontend != nullptr) {
-    frontend->kv().set_partitions(kSpace, {kHome});
+    frontend->kv().set_partitions(kSpace, {kKeyspaceGroup});
   }
   return frontend;
 }
@@ -168,8 +168,8 @@ void IndexWorkload::change_index(Client& client, LockFrontend& frontend) {
     next(client, step);
   };
   if (needs_badge_index_) {
-    frontend.kv().send_control(kHome, kv::SetCompression{kSpace, 1, 1'024}, {.timeout = kTimeout},
-                               [](const auto&, const auto&) {});
+    frontend.kv().send_control(kKeyspaceGroup, kv::SetCompression{kSpace, 1, 1'024},
+                               {.timeout = kTimeout}, [](const auto&, const auto&) {});
   }
   if (!needs_badge_index_ && !stopped_ && prng_.bernoulli(1, 3)) {
     frontend.kv().drop_index({.keyspace = kSpace, .index = kOwner}, {.timeout = kTimeout}, done);
@@ -307,7 +307,7 @@ void IndexWorkload::watch(Client& client, LockFrontend& frontend) {
   const state::ReadMode mode = random_read_mode();
   const uint64_t step = client.step;
   frontend.kv().changes(
-      kHome, {.keyspace = kSpace, .after = watched_through_, .limit = kChangesPerPage},
+      kKeyspaceGroup, {.keyspace = kSpace, .after = watched_through_, .limit = kChangesPerPage},
       {.mode = mode, .timeout = kTimeout},
       [this, &client, step, mode](const Result<kv::ChangeList>& list, const state::AnswerOrigin&) {
         if (client.step == step) {
@@ -369,7 +369,7 @@ void IndexWorkload::check_no_missed_changes(Revision from, Revision through) {
 void IndexWorkload::restart_watch(Client& client, LockFrontend& frontend) {
   const uint64_t step = client.step;
   frontend.kv().stats_of(
-      kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
+      kKeyspaceGroup, {.keyspace = kSpace}, {.timeout = kTimeout},
       [this, &client, step](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
         if (client.step != step) {
           return;

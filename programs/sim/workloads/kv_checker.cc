@@ -11,13 +11,13 @@ namespace {
 using Kind = kv::Change::Kind;
 
 // While a node's clock is being corrected (slewed), it runs too fast or too slow by up to one part
-// in kSlewShare. The TTL checks tolerate this error.
-constexpr int64_t kSlewShare = 8;
+// in kSlewRateDivisor. The TTL checks tolerate this error.
+constexpr int64_t kSlewRateDivisor = 8;
 // The tolerance for a key that expires early because the clocks of two successive leaders differ.
-constexpr Duration kApart = Duration::millis(200);
+constexpr Duration kEarlyExpirySlack = Duration::millis(200);
 // The tolerance for a key that expires late because a new leader learns the newest timestamp only
 // after a network delay.
-constexpr Duration kHandover = Duration::millis(500);
+constexpr Duration kLateExpirySlack = Duration::millis(500);
 
 bool is_key_change(Kind kind) {
   return kind == Kind::kPut || kind == Kind::kDelete || kind == Kind::kExpire;
@@ -121,7 +121,7 @@ std::string KvChecker::apply_change(CheckContext& context, uint64_t revision) co
   if (event.kind == Kind::kExpire) {
     const Duration ttl = before->second.ttl;
     const Duration age = event.seen_at - document_of(before->second.value).created_at;
-    if (age < ttl - ttl / kSlewShare - kApart) {
+    if (age < ttl - ttl / kSlewRateDivisor - kEarlyExpirySlack) {
       return event.key + " expired far too early, after " + std::to_string(age.millis()) + " of " +
              std::to_string(ttl.millis()) + " ms" + at_revision(revision);
     }
@@ -242,7 +242,7 @@ std::string KvChecker::check(const CheckContext& context, const ObservedRead& re
     }
     const Duration ttl = ttl_of(event);
     if (ttl > Duration() &&
-        read.started_at > event.seen_at + ttl + ttl / (kSlewShare - 1) + kHandover) {
+        read.started_at > event.seen_at + ttl + ttl / (kSlewRateDivisor - 1) + kLateExpirySlack) {
       return read.key + " was read long after it had expired" + at_revision(read.min_revision);
     }
   }

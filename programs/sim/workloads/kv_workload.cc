@@ -17,10 +17,10 @@ constexpr uint64_t kKeysMax = 14;
 constexpr uint64_t kNumbers = 4;
 constexpr uint64_t kStoreOwners = 8;
 constexpr uint64_t kBurst = 5;
-constexpr uint64_t kTakesPerBucket = 8;
-constexpr uint64_t kStepsOfPreparing = 4;
-constexpr Duration kFollow = Duration::millis(50);
-constexpr std::string_view kPair[] = {"t0", "t1"};
+constexpr uint64_t kRequestsPerBucket = 8;
+constexpr uint64_t kSetupSteps = 4;
+constexpr Duration kWatchPollInterval = Duration::millis(50);
+constexpr std::string_view kTxnKeyPair[] = {"t0", "t1"};
 
 kv::KeyspaceId keyspace_of(GroupId group) { return kv::KeyspaceId(group.value()); }
 
@@ -120,7 +120,7 @@ void KvWorkload::begin_operation(Client& client) {
     KvFrontend* const frontend = cluster_.frontend<KvFrontend>(client.node);
     if (client.operation == operation && frontend != nullptr && cluster_.is_alive(client.node)) {
       const uint64_t step = setup_steps_done_[client.group];
-      if (step < kStepsOfPreparing) {
+      if (step < kSetupSteps) {
         run_setup_step(client, frontend->api(), step);
       } else {
         run_random_operation(client, frontend->api());
@@ -286,21 +286,23 @@ void KvWorkload::put_pair(Client& client, kv::Api& api, bool first) {
     value.number = prng_.below(kNumbers);
     value.part = part + 1;
     texts[part] = encode_document(value);
-    txn.then.push_back(kv::Put{.keyspace = txn.keyspace, .key = kPair[part], .value = texts[part]});
+    txn.then.push_back(
+        kv::Put{.keyspace = txn.keyspace, .key = kTxnKeyPair[part], .value = texts[part]});
   }
-  api.txn(txn, {.timeout = cluster_.plan().attempt_timeout},
-          [this, &client, operation = client.operation, node = client.node, text = texts[1], first](
-              const Result<kv::TxnResult>& done, const state::AnswerOrigin&) {
-            if (!accept_response(client, operation, node, done.status()) || !done.ok()) {
-              return;
-            }
-            world_.count("store_txn");
-            checker_.observations_of(client.group)
-                .observed_writes.push_back({done->revision.value(), std::string(kPair[1]), text});
-            if (first) {
-              on_setup_step_done(client, 2, done.status());
-            }
-          });
+  api.txn(
+      txn, {.timeout = cluster_.plan().attempt_timeout},
+      [this, &client, operation = client.operation, node = client.node, text = texts[1], first](
+          const Result<kv::TxnResult>& done, const state::AnswerOrigin&) {
+        if (!accept_response(client, operation, node, done.status()) || !done.ok()) {
+          return;
+        }
+        world_.count("store_txn");
+        checker_.observations_of(client.group)
+            .observed_writes.push_back({done->revision.value(), std::string(kTxnKeyPair[1]), text});
+        if (first) {
+          on_setup_step_done(client, 2, done.status());
+        }
+      });
 }
 
 void KvWorkload::remove(Client& client, kv::Api& api) {
@@ -331,7 +333,7 @@ void KvWorkload::toggle_index(Client& client, kv::Api& api) {
 // So it must allow exactly kBurst requests during a simulation.
 void KvWorkload::acquire_rate_token(Client& client, kv::Api& api) {
   RateLimitBucket& bucket = buckets_[client.group];
-  if (bucket.sent == kTakesPerBucket) {
+  if (bucket.sent == kRequestsPerBucket) {
     bucket = {.number = bucket.number + 1};
   }
   ++bucket.sent;
@@ -478,7 +480,7 @@ void KvWorkload::run_watcher(Watcher& watcher) {
   if (is_lost || (!stopped_ && prng_.bernoulli(1, 60))) {
     open_watch(watcher);
   }
-  world_.schedule_after(kFollow, [this, &watcher] { run_watcher(watcher); });
+  world_.schedule_after(kWatchPollInterval, [this, &watcher] { run_watcher(watcher); });
 }
 
 void KvWorkload::open_watch(Watcher& watcher) {

@@ -57,9 +57,9 @@ TokenUniquenessChecker::GrantKind TokenUniquenessChecker::record_grant(GroupId g
                                                                        Token token, Instant now) {
   if (!tokens_[group].insert(token).second) {
     if (may_be_reentrant(request, token)) {
-      return GrantKind::kEntered;
+      return GrantKind::kReentered;
     }
-    return GrantKind::kTwice;
+    return GrantKind::kDuplicateToken;
   }
   for (const Acquire::Item& item : request.items) {
     const LockKey key(request.owner.domain.value(), std::string(item.name));
@@ -519,7 +519,7 @@ bool LockWorkload::is_first_grant(const Client& client, Token token) {
   const bool may_wait =
       std::any_of(client.request.items.begin(), client.request.items.end(),
                   [](const lock::Acquire::Item& it) { return it.mode == lock::Mode::kPermits; });
-  const bool is_reentrant = kind == TokenUniquenessChecker::GrantKind::kEntered &&
+  const bool is_reentrant = kind == TokenUniquenessChecker::GrantKind::kReentered &&
                             (may_wait || client.queued_at == Instant::never());
   if (kind != TokenUniquenessChecker::GrantKind::kNew && !is_reentrant) {
     report_violation(client.owner + " got a fencing token that had already been granted");
@@ -653,7 +653,7 @@ namespace lock = service::lock;
 constexpr Duration kWaitCheckInterval = Duration::millis(10);
 // The time within which a deadlock across lock domains must be resolved. It is checked only in
 // simulations without faults and without added latency between zones.
-constexpr Duration kDeadlockMax = Duration::millis(100);
+constexpr Duration kDeadlockResolveTimeout = Duration::millis(100);
 
 void add_lock(const lock::State& state, uint32_t domain, std::string_view name,
               DeadlockOracle& oracle) {
@@ -782,7 +782,7 @@ void LockWorkload::check_cycles(const std::set<std::string>& owners) {
     const auto found = stuck_since_.find(key);
     since[key] = found == stuck_since_.end() ? world_.now() : found->second;
     if (cluster_.plan().faults.empty() && cluster_.plan().zone_round_trips.empty() &&
-        world_.now() - since[key] > kDeadlockMax) {
+        world_.now() - since[key] > kDeadlockResolveTimeout) {
       report_violation("a deadlock involving " + owner + " was not resolved in time");
     }
   }

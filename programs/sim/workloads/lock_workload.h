@@ -102,7 +102,7 @@ class FencingChecker {
 class TokenUniquenessChecker {
  public:
   using LockKey = FencingChecker::LockKey;
-  enum class GrantKind : uint8_t { kNew, kEntered, kTwice };
+  enum class GrantKind : uint8_t { kNew, kReentered, kDuplicateToken };
 
   // Records that the request `request` was granted with `token`. Returns whether the token is new,
   // is repeated because of re-entrance, or was wrongly granted twice. Tokens are unique per group.

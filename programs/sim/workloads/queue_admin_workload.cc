@@ -41,9 +41,9 @@ void QueueAdminWorkload::attempt() {
     }
     case AdminStep::kPurge: return send(queue::Purge{.queue = queue_});
     case AdminStep::kDrop: return send(queue::Drop{.queue = queue_});
-    case AdminStep::kSeeFull:
-    case AdminStep::kSeeEmpty:
-    case AdminStep::kSeeGone: return send(queue::Info{queue_});
+    case AdminStep::kVerifyFull:
+    case AdminStep::kVerifyEmpty:
+    case AdminStep::kVerifyDropped: return send(queue::Info{queue_});
   }
 }
 
@@ -89,10 +89,10 @@ void QueueAdminWorkload::on_answer(const Result<queue::QueueDetails>& details) {
     return schedule_attempt();
   }
   bool is_expected = false;
-  if (step_ == AdminStep::kSeeGone) {
+  if (step_ == AdminStep::kVerifyDropped) {
     is_expected = !all_outcomes_known_ || details.status().code() == Code::kNotFound;
   } else if (details.ok()) {
-    const uint64_t sent = step_ == AdminStep::kSeeFull ? std::size(kAdministeredKeys) : 0;
+    const uint64_t sent = step_ == AdminStep::kVerifyFull ? std::size(kAdministeredKeys) : 0;
     is_expected =
         details->settings.lease == kAdministeredLease &&
         details->settings.partitions == cluster_.plan().groups &&
@@ -110,7 +110,7 @@ void QueueAdminWorkload::on_answer(const Result<queue::QueueDetails>& details) {
 
 void QueueAdminWorkload::advance() {
   world_.count("administered");
-  if (step_ == AdminStep::kSeeGone) {
+  if (step_ == AdminStep::kVerifyDropped) {
     return begin_round();
   }
   step_ = static_cast<AdminStep>(static_cast<uint8_t>(step_) + 1);

@@ -45,11 +45,11 @@ class QueueAdminWorkload final : public Workload {
     kCreate,
     kSpread,
     kFill,
-    kSeeFull,
+    kVerifyFull,
     kPurge,
-    kSeeEmpty,
+    kVerifyEmpty,
     kDrop,
-    kSeeGone
+    kVerifyDropped
   };
 
   void schedule_attempt();

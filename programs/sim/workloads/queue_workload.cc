@@ -11,7 +11,7 @@ namespace queue = service::queue;
 // The names of the three queues. "patient" redelivers messages without limit, "strict" dead-letters
 // them after a few deliveries, and "spread" is partitioned.
 constexpr std::string_view kNames[] = {"patient", "strict", "spread"};
-constexpr size_t kStrict = 1;
+constexpr size_t kStrictQueueIndex = 1;
 constexpr size_t kSpread = 2;
 constexpr uint64_t kPartitions = 2;
 constexpr uint64_t kDeliveriesMax = 3;
@@ -185,7 +185,7 @@ void QueueWorkload::check_delivery(TrackedMessage& message, const queue::Message
   }
   // A message must keep its id. The exception is the queue named "strict", which dead-letters
   // messages: redriving such a message gives it a new id.
-  if (message.queue != kStrict && !message.id.none() && message.id != view.id) {
+  if (message.queue != kStrictQueueIndex && !message.id.none() && message.id != view.id) {
     report_violation(name + " was enqueued twice");
   }
   message.id = view.id;
@@ -203,7 +203,7 @@ void QueueWorkload::check_delivery(TrackedMessage& message, const queue::Message
 // Checks that no earlier message with the same key is still pending. A message for which an Ack was
 // sent counts as done, because the Ack may have succeeded without a response.
 void QueueWorkload::check_order(const TrackedMessage& message) {
-  if (message.key.empty() || message.queue == kStrict) {
+  if (message.key.empty() || message.queue == kStrictQueueIndex) {
     return;
   }
   for (const uint64_t number : unacknowledged_) {
@@ -297,7 +297,7 @@ void QueueWorkload::redrive() {
     const auto undelivered = [](const Result<queue::ConfigureResult>&, const state::AnswerOrigin&) {
     };
     frontend->api().call(
-        queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax}, {},
+        queue::Configure{.queue = kNames[kStrictQueueIndex], .deliveries_max = kDeliveriesMax}, {},
         undelivered);
     frontend->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {},
                          undelivered);
@@ -308,7 +308,7 @@ void QueueWorkload::redrive() {
           world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
         });
     frontend->api().call(
-        queue::Redrive{kNames[kStrict], {}}, {},
+        queue::Redrive{kNames[kStrictQueueIndex], {}}, {},
         [this](const Result<queue::BulkOperationResult>& moved, const state::AnswerOrigin&) {
           if (moved.ok() && moved->count != 0) {
             world_.count("queue_redriven");

@@ -82,7 +82,7 @@ class RedisFrontend final : public Frontend,
   }
 
   void authenticate(const listener::Credentials& credentials, std::string_view,
-                    Admitted done) override {
+                    AuthCallback done) override {
     const Caller::Grant grant{.every_scope = true,
                               .prefix = credentials.user == kGuest ? credentials.user : "",
                               .rights = rights::kAll};

@@ -11,12 +11,12 @@ namespace quorate::sim {
 namespace {
 
 enum class CollectionType : uint8_t { kList, kHash, kSet };
-constexpr uint32_t kShapes = 3;
-constexpr uint32_t kNumberKeys = 2 * kShapes;
-constexpr int64_t kListStep = 100;
+constexpr uint32_t kCollectionTypeCount = 3;
+constexpr uint32_t kNumberKeys = 2 * kCollectionTypeCount;
+constexpr int64_t kListItemsPerAdd = 100;
 constexpr int64_t kSetMembers = 140;  // too many for the compact encoding of small sets
 constexpr int64_t kPipelineCommandsMax = 48;
-constexpr Duration kAuditEvery = Duration::seconds(1);
+constexpr Duration kInvariantCheckInterval = Duration::seconds(1);
 
 // A script that increments the field n, and exposes two kinds of bugs. To expose reads of partial
 // results, it sets n to -1 while it runs. To expose diverging replicas, it pops a random member of
@@ -35,7 +35,7 @@ constexpr char kAddingScript[] = R"(
 constexpr char kReadingScript[] = "return redis.call('HGET', KEYS[1], 'n')";
 
 CollectionType collection_type_of(uint32_t key) {
-  return static_cast<CollectionType>(key % kShapes);
+  return static_cast<CollectionType>(key % kCollectionTypeCount);
 }
 
 // A command of a pipeline, and the text of the reply that it must get; "" stands for a null reply.
@@ -186,14 +186,15 @@ std::vector<RedisWorkload::Words> RedisWorkload::write_commands(uint32_t key,
     return {{"DEL", name}};
   }
   Words push = {"RPUSH", name};
-  push.resize(push.size() + kListStep, "x");
+  push.resize(push.size() + kListItemsPerAdd, "x");
   return {push};
 }
 
 RedisWorkload::Words RedisWorkload::read_command(uint32_t key) const {
   const std::string& name = names_[key];
-  const Words reads[kShapes] = {{"LLEN", name}, {"HGET", name, "n"}, {"SMEMBERS", name}};
-  return reads[key % kShapes];
+  const Words reads[kCollectionTypeCount] = {
+      {"LLEN", name}, {"HGET", name, "n"}, {"SMEMBERS", name}};
+  return reads[key % kCollectionTypeCount];
 }
 
 void RedisWorkload::repeat_idempotent(Client& client, const Words& command,
@@ -235,7 +236,7 @@ int64_t RedisWorkload::value_from_reply(uint32_t key, const RedisReply& reply) {
   }
   int64_t value = leading_number(reply.text);
   if (collection_type_of(key) == CollectionType::kList) {
-    value = value % kListStep == 0 ? value / kListStep : -1;
+    value = value % kListItemsPerAdd == 0 ? value / kListItemsPerAdd : -1;
   } else if (collection_type_of(key) == CollectionType::kSet) {
     if (reply.elements.size() == kSetMembers) {
       value = leading_number(reply.elements[0].text);
@@ -295,7 +296,7 @@ void RedisWorkload::check_machine_invariants() {
     }
   }
   if (!stopped_) {
-    world_.schedule_after(kAuditEvery, [this] { check_machine_invariants(); });
+    world_.schedule_after(kInvariantCheckInterval, [this] { check_machine_invariants(); });
   }
 }
 

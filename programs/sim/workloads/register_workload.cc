@@ -15,7 +15,7 @@ namespace {
 // The client's timeout, in thousandths of the node's timeout (SimulationPlan::attempt). It is
 // longer, so that the node normally times out first.
 constexpr int64_t kTimeoutPerMille = 1250;
-constexpr Duration kGiveUpAfter = Duration::seconds(8);
+constexpr Duration kRetryTimeout = Duration::seconds(8);
 constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
 // The tolerance for clock error when checking the staleness of a bounded read, in thousandths of
 // the bound.
@@ -104,7 +104,7 @@ void RegisterWorkload::begin_operation(Client& client) {
   for (int64_t count = 0; count < client.pause_factor; ++count) {
     Request& request = add_request(client, static_cast<uint32_t>(prng_.below(histories_.size())));
     request.is_awaited = true;
-    request.give_up_at = world_.now() + kGiveUpAfter;
+    request.give_up_at = world_.now() + kRetryTimeout;
     ++client.pending_requests;
     if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
       choose_read(request);

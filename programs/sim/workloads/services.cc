@@ -42,7 +42,7 @@ std::unique_ptr<Frontend> open_frontend(const Frontend::Dependencies& deps) {
   return std::make_unique<D>(deps.node);
 }
 
-constexpr ServiceDefinition kSimulated[] = {
+constexpr ServiceDefinition kSimulatedServices[] = {
     {.is_used =
          [](const SimulationPlan& plan) {
            return plan.cached_percent + plan.write_back_clients != 0;
@@ -87,6 +87,6 @@ constexpr ServiceDefinition kSimulated[] = {
 
 }  // namespace
 
-ServiceDefinitions simulated_services() { return kSimulated; }
+ServiceDefinitions simulated_services() { return kSimulatedServices; }
 
 }  // namespace quorate::sim

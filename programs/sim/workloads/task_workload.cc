@@ -18,7 +18,7 @@ constexpr uint64_t kFleetLocks = 2;
 constexpr uint64_t kTasksMax = 8;
 constexpr Duration kFleetTimeout = Duration::seconds(1);
 // A request is repeated after this time, because its response may never arrive.
-constexpr Duration kAgain = Duration::millis(1'200);
+constexpr Duration kResendInterval = Duration::millis(1'200);
 
 }  // namespace
 
@@ -84,7 +84,7 @@ void TaskWorkload::send(uint64_t number) {
   if (run.acknowledged_tasks == run.tasks.size()) {
     return;
   }
-  world_.schedule_after(kAgain, [this, number] { send(number); });
+  world_.schedule_after(kResendInterval, [this, number] { send(number); });
   NodeId node;
   TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
   if (frontend == nullptr) {
@@ -210,7 +210,7 @@ void TaskWorkload::audit(uint64_t number, uint64_t after) {
       task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
       [this, number, after](const Result<task::AuditPage>& page, const state::AnswerOrigin&) {
         if (!page.ok()) {
-          world_.schedule_after(kAgain, [this, number, after] { audit(number, after); });
+          world_.schedule_after(kResendInterval, [this, number, after] { audit(number, after); });
           return;
         }
         TrackedRun& ended = runs_.at(number);

@@ -74,7 +74,7 @@ void UnloggedCacheWorkload::begin_operation(Client& client) {
   });
 }
 
-state::Done UnloggedCacheWorkload::wrap_callback(Client& client, Answered callback) {
+state::Done UnloggedCacheWorkload::wrap_callback(Client& client, ResponseCallback callback) {
   return [this, &client, step = client.step, callback = std::move(callback)](
              const Status& status, std::string_view answer, const state::AnswerOrigin&) mutable {
     if (client.step == step) {

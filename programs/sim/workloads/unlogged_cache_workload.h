@@ -40,7 +40,7 @@ class UnloggedCacheWorkload final : public Workload {
     uint64_t acknowledged = 0;
     uint64_t min_value = 0;  // the minimum that later reads must return
   };
-  using Answered = UniqueFunction<void(const Status& status, std::string_view answer)>;
+  using ResponseCallback = UniqueFunction<void(const Status& status, std::string_view answer)>;
 
   void schedule_next(Client& client);
   void begin_operation(Client& client);
@@ -48,7 +48,7 @@ class UnloggedCacheWorkload final : public Workload {
   void read(Client& client, node::Node& node);
   void check_read(Client& owner, uint64_t epoch, uint64_t min_value, uint64_t acknowledged,
                   uint64_t seen);
-  [[nodiscard]] state::Done wrap_callback(Client& client, Answered callback);
+  [[nodiscard]] state::Done wrap_callback(Client& client, ResponseCallback callback);
   [[nodiscard]] static std::string key_of(const Client& client);
 
   std::vector<Client> clients_;

@@ -10,13 +10,13 @@
 namespace quorate::sim {
 namespace {
 
-constexpr std::string_view kSavedRegion = "saved-later";
-constexpr uint64_t kSavedEntries = 4;
-constexpr Duration kSavedAfter = Duration::millis(50);
-constexpr Duration kSavedTimeout = Duration::seconds(2);
-constexpr uint64_t kSavedReadsPercent = 70;
-constexpr service::cache::Configure kSavedSettings = {
-    .region = kSavedRegion, .entries_max = kSavedEntries, .write_back = kSavedAfter};
+constexpr std::string_view kWriteBackRegion = "saved-later";
+constexpr uint64_t kWriteBackEntriesMax = 4;
+constexpr Duration kWriteBackDelay = Duration::millis(50);
+constexpr Duration kWriteBackRequestTimeout = Duration::seconds(2);
+constexpr uint64_t kWriteBackReadsPercent = 70;
+constexpr service::cache::Configure kWriteBackSettings = {
+    .region = kWriteBackRegion, .entries_max = kWriteBackEntriesMax, .write_back = kWriteBackDelay};
 
 }  // namespace
 
@@ -57,7 +57,7 @@ void WriteBackWorkload::configure() {
     }
     meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
     cluster_.frontend<CacheFrontend>(id)->api().call(
-        kSavedSettings, {},
+        kWriteBackSettings, {},
         [this](const Result<service::cache::ConfigureResult>& done, const state::AnswerOrigin&) {
           if (done.ok() && !std::exchange(is_configured_, true)) {
             for (Client& client : clients_) {
@@ -76,7 +76,7 @@ void WriteBackWorkload::toggle_region_settings() {
   if (stopped_) {
     return;
   }
-  world_.schedule_after(world_.random_between(kSavedAfter, kSavedTimeout),
+  world_.schedule_after(world_.random_between(kWriteBackDelay, kWriteBackRequestTimeout),
                         [this] { toggle_region_settings(); });
   const NodeId id = cluster_.random_entry_node(prng_);
   if (!cluster_.is_running(id)) {
@@ -92,9 +92,9 @@ void WriteBackWorkload::toggle_region_settings() {
                           };
                           auto& api = cluster_.frontend<CacheFrontend>(id)->api();
                           if (removes) {
-                            api.call(service::cache::Drop{kSavedRegion}, {}, count);
+                            api.call(service::cache::Drop{kWriteBackRegion}, {}, count);
                           } else {
-                            api.call(kSavedSettings, {}, count);
+                            api.call(kWriteBackSettings, {}, count);
                           }
                         });
 }
@@ -118,7 +118,7 @@ void WriteBackWorkload::begin_operation(Client& client) {
   if (!cluster_.is_running(id)) {
     return schedule_next(client);
   }
-  const bool is_read = prng_.bernoulli(kSavedReadsPercent, 100);
+  const bool is_read = prng_.bernoulli(kWriteBackReadsPercent, 100);
   const uint64_t step = ++client.step;
   world_.schedule_after(cluster_.incarnation(id), Duration(), [this, &client, id, step, is_read] {
     if (client.step == step && cluster_.is_alive(id)) {
@@ -129,7 +129,7 @@ void WriteBackWorkload::begin_operation(Client& client) {
       }
     }
   });
-  world_.schedule_after(kSavedTimeout, [this, &client, step, is_read] {
+  world_.schedule_after(kWriteBackRequestTimeout, [this, &client, step, is_read] {
     if (client.step == step) {
       if (!is_read) {
         client = Client{client.number, client.step, client.epoch + 1};
@@ -143,7 +143,7 @@ void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
   const std::string key = key_of(client);
   const std::string value = std::to_string(++client.written);
   frontend.api().call(
-      service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
+      service::cache::Put{.region = kWriteBackRegion, .key = key, .value = value},
       {.timeout = cluster_.plan().attempt_timeout},
       [this, &client, step = client.step](const Result<service::cache::PutResult>& written,
                                           const state::AnswerOrigin&) {
@@ -164,7 +164,7 @@ void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
   frontend.api().call(
-      service::cache::Get{.region = kSavedRegion, .key = key},
+      service::cache::Get{.region = kWriteBackRegion, .key = key},
       {.timeout = cluster_.plan().attempt_timeout},
       [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
           const Result<service::cache::Entry>& entry, const state::AnswerOrigin&) {
@@ -191,7 +191,7 @@ void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
 // that was only in a leader's memory may be lost with that leader, so reads in another term may
 // return less. A value that reached the Raft log is recorded under term zero, and no read in any
 // term may return less.
-void WriteBackWorkload::check_read(const Client& owner, const Floors& floors, Term term,
+void WriteBackWorkload::check_read(const Client& owner, const MinValueByTerm& floors, Term term,
                                    uint64_t seen) {
   for (const auto& [floor_term, floor] : floors) {
     if ((floor_term == term || floor_term.none()) && seen < floor) {

@@ -34,7 +34,7 @@ class WriteBackWorkload final : public Workload {
 
  private:
   // For each Raft term, the smallest value that a read may return.
-  using Floors = std::map<Term, uint64_t>;
+  using MinValueByTerm = std::map<Term, uint64_t>;
   struct Client {
     uint32_t number = 0;
     uint64_t step = 0;  // numbers the requests; responses to earlier ones are ignored
@@ -42,7 +42,7 @@ class WriteBackWorkload final : public Workload {
     // key, because that write may still take effect at any time.
     uint64_t epoch = 0;
     uint64_t written = 0;
-    Floors floors = {};
+    MinValueByTerm floors = {};
   };
 
   void configure();
@@ -51,7 +51,7 @@ class WriteBackWorkload final : public Workload {
   void begin_operation(Client& client);
   void write(Client& client, CacheFrontend& frontend);
   void read(Client& client, CacheFrontend& frontend);
-  void check_read(const Client& owner, const Floors& floors, Term term, uint64_t seen);
+  void check_read(const Client& owner, const MinValueByTerm& floors, Term term, uint64_t seen);
   [[nodiscard]] static std::string key_of(const Client& client);
 
   std::vector<Client> clients_;

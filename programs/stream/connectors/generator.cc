@@ -40,7 +40,7 @@ struct NexmarkGenerator {
 namespace {
 
 // SQL that defines u1 to u8 as independent pseudo-random numbers in [0, 2^31), by hashing n.
-constexpr std::string_view kDraws =
+constexpr std::string_view kRandomColumnsSql =
     "(hash(n, 1) >> 33)::BIGINT AS u1, (hash(n, 2) >> 33)::BIGINT AS u2, (hash(n, 3) >> "
     "33)::BIGINT AS u3, "
     "(hash(n, 4) >> 33)::BIGINT AS u4, (hash(n, 5) >> 33)::BIGINT AS u5, (hash(n, 6) >> "
@@ -110,7 +110,7 @@ NexmarkGenerator nexmark_events(std::string_view kind, int64_t events_per_second
                  " AS cycle, 1000000.0 / " + rate + " AS step, make_timestamp(" +
                  "1767225600000000 + (n // " + share + " * 50 + " + std::to_string(events.first) +
                  " + n % " + share + ") * 1000000 // " + rate + ") AS date_time, " +
-                 std::string(kDraws) + " FROM edge)";
+                 std::string(kRandomColumnsSql) + " FROM edge)";
   return events;
 }
 

@@ -103,7 +103,7 @@ bool JsonScanner::read_string(std::string_view& text) {
 // rare and left to DuckDB's parser.
 bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
   constexpr std::string_view kNames = "\"\\/bfnrt";
-  constexpr std::string_view kMeant = "\"\\/\b\f\n\r\t";
+  constexpr std::string_view kUnescapedChars = "\"\\/\b\f\n\r\t";
   while (!escaped.empty()) {
     const size_t literal_length = std::min(escaped.find('\\'), escaped.size());
     text += escaped.substr(0, literal_length);
@@ -113,7 +113,7 @@ bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
     }
     const size_t name = kNames.find(escaped[1]);
     if (name != std::string_view::npos) {
-      text += kMeant[name];
+      text += kUnescapedChars[name];
       escaped.remove_prefix(2);
       continue;
     }
@@ -609,8 +609,8 @@ bool JsonRowParser::read_value(JsonScanner& scanner, size_t column, size_t row) 
 // fractional digits. The time is read as UTC, with or without a final Z.
 bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
   text.remove_suffix(text.ends_with('Z') ? 1 : 0);
-  constexpr size_t kDaySize = 10;
-  constexpr size_t kSize = 19;
+  constexpr size_t kDateLength = 10;
+  constexpr size_t kTimestampLength = 19;
   constexpr size_t kFractionMax = 6;
   const auto number = [text](size_t begin, size_t size, int64_t& value) {
     value = 0;
@@ -622,11 +622,11 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
     }
     return true;
   };
-  if (text.size() < kSize || (text[kDaySize] != ' ' && text[kDaySize] != 'T') || text[13] != ':' ||
-      text[16] != ':') {
+  if (text.size() < kTimestampLength || (text[kDateLength] != ' ' && text[kDateLength] != 'T') ||
+      text[13] != ':' || text[16] != ':') {
     return false;
   }
-  if (text.substr(0, kDaySize) != cached_date_) {
+  if (text.substr(0, kDateLength) != cached_date_) {
     int64_t year = 0;
     int64_t month = 0;
     int64_t day = 0;
@@ -640,7 +640,7 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
     if (!date.ok()) {
       return false;
     }
-    cached_date_ = text.substr(0, kDaySize);
+    cached_date_ = text.substr(0, kDateLength);
     cached_midnight_ =
         std::chrono::sys_days(date).time_since_epoch().count() * int64_t{86'400'000'000};
   }
@@ -652,10 +652,10 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
     return false;
   }
   int64_t fraction = 0;
-  if (text.size() > kSize) {
-    const size_t digits = text.size() - kSize - 1;
-    if (text[kSize] != '.' || digits == 0 || digits > kFractionMax ||
-        !number(kSize + 1, digits, fraction)) {
+  if (text.size() > kTimestampLength) {
+    const size_t digits = text.size() - kTimestampLength - 1;
+    if (text[kTimestampLength] != '.' || digits == 0 || digits > kFractionMax ||
+        !number(kTimestampLength + 1, digits, fraction)) {
       return false;
     }
     for (size_t i = digits; i < kFractionMax; ++i) {

@@ -24,7 +24,7 @@ namespace {
 
 // The timeout for locking an owner file (see FileFence). The lock is held only during a write, but
 // its holder may be suspended indefinitely. After the timeout, the job fails and is restarted.
-constexpr auto kLockedMax = std::chrono::seconds(10);
+constexpr auto kOwnerFileLockTimeout = std::chrono::seconds(10);
 constexpr auto kLockPause = std::chrono::milliseconds(5);
 
 // A handle to an open and locked owner file. An owner file records which process may
@@ -60,7 +60,7 @@ Result<std::unique_ptr<OwnerLockFile>> lock(const std::string& path, int flags) 
     return owner_error(path);
   }
   auto file = std::make_unique<OwnerLockFile>(descriptor);
-  const auto end = std::chrono::steady_clock::now() + kLockedMax;
+  const auto end = std::chrono::steady_clock::now() + kOwnerFileLockTimeout;
   while (::flock(descriptor, LOCK_EX | LOCK_NB) != 0) {
     if (errno != EWOULDBLOCK && errno != EINTR) {
       return owner_error(path);

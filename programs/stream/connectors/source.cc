@@ -201,7 +201,7 @@ namespace {
 
 // read() returns after this time even if there is no input. The job can then close windows that are
 // based on arrival time, and rotate its output files, while a pipe is idle.
-constexpr std::chrono::milliseconds kLineWait(100);
+constexpr std::chrono::milliseconds kLineReadTimeout(100);
 
 class LineSource final : public Source {
  public:
@@ -213,7 +213,7 @@ class LineSource final : public Source {
     if (!decoder_) {
       RETURN_IF_ERROR(open());
     }
-    if (!reader_->wait(kLineWait)) {
+    if (!reader_->wait(kLineReadTimeout)) {
       return true;
     }
     const auto lines = reader_->read(kernel::kBatchRowsMax);

@@ -19,9 +19,9 @@ constexpr auto kPreviewIntervalMin = std::chrono::milliseconds(200);
 // A preview redraws the rows that may still change. This is the pause between two previews, as a
 // multiple of the time that the last one took to compute. Previews thus use at most a fifth of the
 // job's time.
-constexpr int kRestPerPreview = 4;
+constexpr int kPreviewPauseFactor = 4;
 constexpr size_t kPreviewRowsMax = 20;
-constexpr size_t kCellMax = 40;
+constexpr size_t kCellBytesMax = 40;
 
 using Row = std::vector<std::string>;
 
@@ -113,7 +113,7 @@ class TextTableSink final : public Sink {
     in_preview_ = false;
     has_new_preview_ = true;
     next_preview_ =
-        end + std::max<Clock::duration>(kPreviewIntervalMin, kRestPerPreview * (end - begin_));
+        end + std::max<Clock::duration>(kPreviewIntervalMin, kPreviewPauseFactor * (end - begin_));
   }
 
  private:
@@ -121,8 +121,9 @@ class TextTableSink final : public Sink {
     std::vector<Row> rows(texts.rows(), Row(names_.size()));
     for (size_t column = 0; column < names_.size(); ++column) {
       size_t row = 0;
-      texts.for_each_text(
-          column, [&](std::string_view text) { rows[row++][column] = text.substr(0, kCellMax); });
+      texts.for_each_text(column, [&](std::string_view text) {
+        rows[row++][column] = text.substr(0, kCellBytesMax);
+      });
     }
     if (is_updating_) {
       return apply_changes(rows, kernel::column_flags(texts, names_.size()));

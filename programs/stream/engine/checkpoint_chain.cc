@@ -13,7 +13,7 @@ namespace {
 // is kept as a file, which later checkpoints refer to. The contents of a smaller checkpoint are
 // copied into the next one. A small state thus needs no files, and a cluster can store it in the
 // Raft log.
-constexpr size_t kRepeatedBytesMax = 256 << 10;
+constexpr size_t kInlinedBytesMax = 256 << 10;
 // Once the state is spread over this many incremental checkpoint files, a full checkpoint is
 // forced, because a restart must read all of them. The limit is reached only if compaction keeps
 // failing.
@@ -44,7 +44,7 @@ std::string CheckpointChain::add(kernel::SnapshotScope scope, std::string state,
   states_bytes_ += state.size();
   states_.push_back(std::move(state));
   name.first = files_.empty() ? 0 : files_.front().name.number;
-  name.is_incremental = states_bytes_ > kRepeatedBytesMax;
+  name.is_incremental = states_bytes_ > kInlinedBytesMax;
 
   std::string bytes;
   bytes.reserve(states_bytes_ + (files_.size() + states_.size()) * 64);

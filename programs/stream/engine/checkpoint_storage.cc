@@ -25,7 +25,7 @@
 namespace quorate::stream {
 namespace {
 
-constexpr std::string_view kOneMachine = "checkpoint";
+constexpr std::string_view kLocalRunPrefix = "checkpoint";
 constexpr std::string_view kPart = "-part";
 
 // Returns true if `file` is needed to restore the checkpoint `checkpoint`. An incremental
@@ -44,7 +44,7 @@ bool is_needed(const CheckpointName& file, const CheckpointName& checkpoint) {
 }  // namespace
 
 std::string CheckpointName::text() const {
-  return (attempt == 0 ? std::string(kOneMachine) : std::to_string(attempt)) + "-" +
+  return (attempt == 0 ? std::string(kLocalRunPrefix) : std::to_string(attempt)) + "-" +
          std::to_string(number) + (first == 0 ? "" : "-" + std::to_string(first)) +
          (is_incremental ? std::string(kPart) : "");
 }
@@ -59,7 +59,7 @@ std::optional<CheckpointName> CheckpointName::parse(std::string_view text) {
   size_t count = 0;
   while (count < std::size(numbers)) {
     const std::string_view word = text.substr(0, text.find('-'));
-    if (!(count == 0 && word == kOneMachine) && !parse_whole_number(word, *numbers[count])) {
+    if (!(count == 0 && word == kLocalRunPrefix) && !parse_whole_number(word, *numbers[count])) {
       return std::nullopt;
     }
     ++count;
@@ -84,9 +84,9 @@ std::vector<std::string> obsolete_files(const std::vector<std::string>& files,
   }
   std::vector<std::string> obsolete;
   for (const std::string& text : files) {
-    const bool is_temp = text.ends_with(kDraft);
+    const bool is_temp = text.ends_with(kTempFileSuffix);
     const auto name = CheckpointName::parse(
-        std::string_view(text).substr(0, text.size() - (is_temp ? kDraft.size() : 0)));
+        std::string_view(text).substr(0, text.size() - (is_temp ? kTempFileSuffix.size() : 0)));
     const auto needs_file = [&](const CheckpointName& checkpoint) {
       return is_needed(*name, checkpoint);
     };
@@ -113,7 +113,7 @@ std::string checksum_of(std::string_view bytes) {
 
 Status write_durably(const std::string& path, std::string_view bytes) {
   Result<system::AtomicFileWriter> file =
-      system::AtomicFileWriter::open(path, {.is_durable = true, .temp_suffix = kDraft});
+      system::AtomicFileWriter::open(path, {.is_durable = true, .temp_suffix = kTempFileSuffix});
   RETURN_IF_ERROR(file);
   RETURN_IF_ERROR(file->write(checksum_of(bytes)));
   RETURN_IF_ERROR(file->write(bytes));
@@ -166,7 +166,7 @@ class CheckpointDirectory final : public CheckpointStorage {
   // Removes the unfinished files of a previous process. Call it before the first write.
   void remove_temp_files() {
     for (const std::string& file : files()) {
-      if (file.ends_with(kDraft)) {
+      if (file.ends_with(kTempFileSuffix)) {
         ::unlink((path_ + "/" + file).c_str());
       }
     }

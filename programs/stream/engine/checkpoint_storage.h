@@ -61,7 +61,7 @@ struct CheckpointName {
                                                       const std::string& name);
 
 // The suffix of a file while it is being written.
-inline constexpr std::string_view kDraft = ".draft";
+inline constexpr std::string_view kTempFileSuffix = ".draft";
 // Writes the file atomically and durably.
 [[nodiscard]] Status write_checkpoint_file(const std::string& path, std::string_view bytes);
 // A missing file is reported as kUnavailable, because its disk may just not be mounted yet.

@@ -25,7 +25,7 @@
 namespace quorate::stream {
 namespace {
 
-constexpr const char* kUndoOrStartOver =
+constexpr const char* kScriptChangedHint =
     "Undo the change, or start over: empty the sinks, and submit the script under a new name, "
     "without --from (for `run`, use a new folder of checkpoints)";
 
@@ -33,7 +33,7 @@ using Kind = kernel::Statement::Kind;
 
 // The job closes a large window in steps, so that it can read input in between. After each step, it
 // reads input for this many times as long as the step took.
-constexpr int kRestPerCatchUp = 4;
+constexpr int kCatchUpPauseFactor = 4;
 
 bool reads_table(const kernel::Statement& query, const std::string& table) {
   return query.kind == Kind::kQuery &&
@@ -473,7 +473,7 @@ Status Job::catch_up(const Source* source) {
       }
       RETURN_IF_ERROR(query.with_location(query.graph->catch_up()));
       const Clock::time_point end = Clock::now();
-      next_catch_up_ = end + kRestPerCatchUp * (end - begin);
+      next_catch_up_ = end + kCatchUpPauseFactor * (end - begin);
     }
   }
   return Status::success();
@@ -691,7 +691,7 @@ bool keeps_state(const kernel::PlanNode& node) {
     case kernel::PlanNode::Kind::kMap:
     case kernel::PlanNode::Kind::kExpand:
     case kernel::PlanNode::Kind::kUnion:
-    case kernel::PlanNode::Kind::kTimed:
+    case kernel::PlanNode::Kind::kDropNullTime:
     case kernel::PlanNode::Kind::kUnique:
     case kernel::PlanNode::Kind::kLookup: return false;
     default: return true;
@@ -811,7 +811,7 @@ Status Job::restore(const StoredCheckpoint& checkpoint) {
       return Status(Code::kPreconditionFailed,
                     "the source " + name + " was removed from the script, and " + added->first +
                         " was added. If this is a rename, the rows would be read twice. " +
-                        kUndoOrStartOver);
+                        kScriptChangedHint);
     }
     if (dispatcher == dispatchers_.end()) {
       continue;
@@ -821,7 +821,7 @@ Status Job::restore(const StoredCheckpoint& checkpoint) {
           Code::kPreconditionFailed,
           "the table " + name +
               " has changed since the checkpoint, so its saved position cannot be used. " +
-              kUndoOrStartOver);
+              kScriptChangedHint);
     }
     RETURN_IF_ERROR(dispatcher->second.restore(source.state));
     RETURN_IF_ERROR(dispatcher->second.release(source.state));
@@ -855,7 +855,7 @@ Status Job::restore_queries(const StoredCheckpoint& checkpoint, const Checkpoint
                     "the table " + std::string(query.target) +
                         " has changed its connector, delivery or rotation since the checkpoint, so "
                         "its saved rows cannot be written. " +
-                        kUndoOrStartOver);
+                        kScriptChangedHint);
     }
     if (*found != nullptr) {
       // Do not restore the operators of a stateless query (one with an empty `signature`). Such a
@@ -904,7 +904,7 @@ Status Job::check_new_queries(const std::vector<const ActiveQuery*>& restored) c
                       "the materialized view " + node.table +
                           " emits updates, so the queries that read it must be the same as "
                           "at the checkpoint. " +
-                          kUndoOrStartOver);
+                          kScriptChangedHint);
       }
     }
   }
@@ -931,7 +931,7 @@ Result<const Job::ActiveQuery*> Job::find_query(
     return Status(Code::kPreconditionFailed,
                   "the query into " + (target.empty() ? "standard output" : std::string(target)) +
                       " has changed since the checkpoint, so its saved state cannot be used. " +
-                      kUndoOrStartOver);
+                      kScriptChangedHint);
   }
   return nullptr;
 }
@@ -1105,7 +1105,7 @@ namespace {
 
 // How often the job collects the state of its readers. Each collection costs a reader about a
 // millisecond.
-constexpr auto kRound = std::chrono::milliseconds(20);
+constexpr auto kCollectInterval = std::chrono::milliseconds(20);
 // Backpressure: a reader thread pauses once it has read this many rows that the main job has not
 // collected, for example because the job is blocked by a sink.
 constexpr uint64_t kRowsAheadMax = 1'000'000;
@@ -1272,7 +1272,8 @@ Status Job::read_in_parallel() {
       RETURN_IF_ERROR(maybe_checkpoint(false));
     }
     const auto elapsed = std::chrono::steady_clock::now() - begin;
-    std::this_thread::sleep_until(begin + std::max<std::chrono::nanoseconds>(kRound, 2 * elapsed));
+    std::this_thread::sleep_until(
+        begin + std::max<std::chrono::nanoseconds>(kCollectInterval, 2 * elapsed));
   }
 }
 
@@ -1333,12 +1334,12 @@ namespace {
 // The interval between micro-batches while input keeps arriving. A job with checkpoints uses a
 // longer interval, because it writes output only at checkpoints, and each checkpoint calls update()
 // anyway.
-constexpr auto kUpdatePause = std::chrono::milliseconds(100);
-constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
+constexpr auto kMicroBatchInterval = std::chrono::milliseconds(100);
+constexpr auto kCheckpointedMicroBatchInterval = std::chrono::seconds(1);
 // The minimum pause between two regular micro-batches, as a multiple of the last one's duration.
 // Slow micro-batches thus run less often, and each covers more rows.
-constexpr int kRestPerUpdate = 2;
-constexpr auto kMemoryPause = std::chrono::milliseconds(50);
+constexpr int kMicroBatchPauseFactor = 2;
+constexpr auto kMemoryCheckInterval = std::chrono::milliseconds(50);
 
 std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000) + " MB"; }
 
@@ -1383,8 +1384,9 @@ Status Job::run_mini_batch(bool is_visible) {
   const auto rest = begin - last_update_at_;
   const bool is_full = std::any_of(queries_.begin(), queries_.end(),
                                    [](const ActiveQuery& query) { return query.graph->is_full(); });
-  const bool has_waited = rest >= kRestPerUpdate * update_duration_;
-  const bool is_due = rest >= (checkpointer_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
+  const bool has_waited = rest >= kMicroBatchPauseFactor * update_duration_;
+  const bool is_due =
+      rest >= (checkpointer_ ? kCheckpointedMicroBatchInterval : kMicroBatchInterval);
   // `is_visible` means that results would become visible right away. Without checkpoints, it is set
   // just before the job waits for input, possibly for ever, so the rows must be processed now.
   if (!is_full && !(is_visible && !checkpointer_) && !(has_waited && (is_visible || is_due))) {
@@ -1408,7 +1410,7 @@ bool Job::is_done() const {
 // enough: it counts only part of the state, and spills some of it to disk instead of failing.
 Status Job::check_memory() {
   const auto now = std::chrono::steady_clock::now();
-  if (now - memory_checked_at_ < kMemoryPause) {
+  if (now - memory_checked_at_ < kMemoryCheckInterval) {
     return Status::success();
   }
   memory_checked_at_ = now;

@@ -13,11 +13,11 @@ std::string describe_emit_condition(const kernel::PlanNode& node) {
   if (window.is_per_watermark) {
     return "when a session has ended";
   }
-  return window.is_timed() ? "when a window closes" : kAtTheEnd;
+  return window.is_timed() ? "when a window closes" : kEndOfInputText;
 }
 
 bool waits_for_end(const kernel::PlanNode& node) {
-  return describe_emit_condition(node) == kAtTheEnd;
+  return describe_emit_condition(node) == kEndOfInputText;
 }
 
 const kernel::PlanNode* find_upstream(

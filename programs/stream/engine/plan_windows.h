@@ -10,7 +10,7 @@
 
 namespace quorate::stream {
 
-inline constexpr const char* kAtTheEnd = "when the input ends";
+inline constexpr const char* kEndOfInputText = "when the input ends";
 
 // Describes when a plan node emits rows, for example "when the input ends". Returns "" if the node
 // does not wait.

@@ -14,7 +14,7 @@ constexpr auto kLoadInterval = std::chrono::seconds(1);
 bool begins_step(const kernel::PlanNode& node) {
   switch (node.kind) {
     case kernel::PlanNode::Kind::kMap: return node.text.starts_with("where ");
-    case kernel::PlanNode::Kind::kTimed:
+    case kernel::PlanNode::Kind::kDropNullTime:
     case kernel::PlanNode::Kind::kUnique:
     case kernel::PlanNode::Kind::kExpand: return false;
     default: return true;

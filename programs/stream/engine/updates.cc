@@ -77,7 +77,7 @@ EmitMode find_emit_mode(kernel::Plan& plan, size_t number, const ViewPlanLookup&
     }
     case kLookup: node.is_ordered = node.ordered_query != nullptr; [[fallthrough]];
     case kMap:
-    case kTimed:
+    case kDropNullTime:
     case kExpand: return find_emit_mode(plan, node.inputs[0], view, has_union);
     case kSession: node.is_ordered = true; return EmitMode::kSessions;
     case kAggregate:

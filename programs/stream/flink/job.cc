@@ -27,7 +27,7 @@ constexpr auto kFlinkMetricsInterval = std::chrono::seconds(5);
 // A cancelled job occupies its worker's slot for this long if Flink does not respond.
 constexpr auto kFlinkStopTimeout = std::chrono::minutes(1);
 // The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
-constexpr uint64_t kIntervalMillisMin = 1'000;
+constexpr uint64_t kCheckpointIntervalMillisMin = 1'000;
 
 // The worker sends SIGTERM when the job is no longer its own. run_assigned_job() has blocked it.
 bool is_unwanted() { return system::StopSignal::is_pending(); }
@@ -264,9 +264,9 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
       {"pipeline.name", prefix_ + to_string(key.submitted_at_ms) + "." + to_string(key.checkpoint) +
                             "." + to_string(key.parallel)},
       {"parallelism.default", to_string(key.parallel)},
-      {"pipeline.max-parallelism", to_string(limits::kStreamParallelMax)},
+      {"pipeline.max-parallelism", to_string(limits::kStreamParallelismMax)},
       {"execution.checkpointing.interval",
-       to_string(std::max(assignment_.interval_ms, kIntervalMillisMin)) + " ms"},
+       to_string(std::max(assignment_.interval_ms, kCheckpointIntervalMillisMin)) + " ms"},
       {"execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION"},
       {"execution.checkpointing.num-retained", "1"},  // see record_lost_run()
       // By default, Flink restarts a failing job forever.
@@ -439,7 +439,7 @@ Status FlinkAttempt::record() {
                .checkpoint_time = elapsed,
                .late = metrics_.late,
                .skipped = metrics_.skipped},
-      .url = std::string_view(url).substr(0, limits::kStreamPlaceBytesMax),
+      .url = std::string_view(url).substr(0, limits::kStreamLocationBytesMax),
       .rate = metrics_.rows_per_second,
       .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax)};
   // The outcome must be known before the number is used for another record.

@@ -24,7 +24,7 @@ using kernel::flink_name;
 using kernel::flink_string;
 using Properties = std::map<std::string, std::string>;
 
-constexpr kernel::Time kDefaultAhead = kernel::Time{86'400} * 1'000'000;
+constexpr kernel::Time kDefaultAheadMaxMicros = kernel::Time{86'400} * 1'000'000;
 
 Status unsupported(const std::string& feature) {
   return Status(Code::kInvalidArgument, kernel::flink_unsupported_message(feature));
@@ -109,7 +109,7 @@ Result<Properties> client_settings(const kernel::ConnectorTable& table, bool rea
 }
 
 Status check_table(const kernel::ConnectorTable& table) {
-  static const std::set<std::string> kCarried = {
+  static const std::set<std::string> kSupportedOptions = {
       "ahead", "brokers",  "connector", "delivery",  "format", "idle",       "keep",  "key",
       "path",  "settings", "start",     "state_ttl", "stop",   "timestamps", "topic", "watermark"};
   static const std::map<std::string, std::set<std::string>> kValues = {
@@ -123,7 +123,7 @@ Status check_table(const kernel::ConnectorTable& table) {
     }
   }
   for (const auto& [name, value] : table.options) {
-    if (!kCarried.contains(name)) {
+    if (!kSupportedOptions.contains(name)) {
       return unsupported("the option " + name + table_suffix);
     }
   }
@@ -356,7 +356,7 @@ Result<std::string> watermark_definition(const kernel::ConnectorTable& table,
              kMessageColumn, "TIMESTAMP(3)") +
          " WHEN " + time + " <= LOCALTIMESTAMP + " +
          flink_interval(*table.watermark_delay +
-                        (table.ahead_max > 0 ? table.ahead_max : kDefaultAhead)) +
+                        (table.ahead_max > 0 ? table.ahead_max : kDefaultAheadMaxMicros)) +
          " THEN " + time + " - " +
          flink_interval(*table.watermark_delay +
                         (combined.has_session ? 2 : 1) * kernel::kFlinkTimeUnit) +

@@ -94,8 +94,8 @@ std::string compress(const std::string& state) {
 }
 
 Result<std::string> decompress(const std::string& state) {
-  constexpr std::string_view kZstdMark = "\x28\xb5\x2f\xfd";
-  if (!state.starts_with(kZstdMark)) {
+  constexpr std::string_view kZstdMagic = "\x28\xb5\x2f\xfd";
+  if (!state.starts_with(kZstdMagic)) {
     return state;
   }
   const uint64_t size = ZSTD_getFrameContentSize(state.data(), state.size());

@@ -139,11 +139,11 @@ namespace {
 constexpr auto kLease = std::chrono::milliseconds(1000);
 constexpr auto kHeartbeatInterval = kLease / 5;
 // How long a STREAM.TAKE request waits for a job. It must be shorter than the client's timeout.
-constexpr auto kTakeWait = std::chrono::milliseconds(1000);
+constexpr auto kLeasePollTimeout = std::chrono::milliseconds(1000);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
 // The memory of each job is measured this often. A job can exceed its limit by as much as it
 // allocates in this time.
-constexpr auto kWeighInterval = std::chrono::milliseconds(100);
+constexpr auto kMemorySampleInterval = std::chrono::milliseconds(100);
 constexpr auto kTick = std::chrono::milliseconds(5);
 
 void log_line(const std::string& text) { std::cerr << "quorate stream worker: " << text << "\n"; }
@@ -193,7 +193,7 @@ void Worker::request_jobs() {
     pending_lease_.reset();
     if (!leased.ok()) {
       log_line("cannot take jobs: " + leased.status().message());
-      next_lease_at_ = Clock::now() + kTakeWait;
+      next_lease_at_ = Clock::now() + kLeasePollTimeout;
       return;
     }
     for (const verbs::Assignment& job : leased->jobs) {
@@ -211,8 +211,8 @@ void Worker::request_jobs() {
     const bool is_full = jobs_.size() >= options_.slots;
     const verbs::LeaseJobs verb = {options_.name, options_.pool, options_.slots,
                                    Duration::millis(kLease.count())};
-    pending_lease_ =
-        send_request(*lease_client_, verb, Duration::millis(is_full ? 0 : kTakeWait.count()));
+    pending_lease_ = send_request(*lease_client_, verb,
+                                  Duration::millis(is_full ? 0 : kLeasePollTimeout.count()));
     next_lease_at_ = Clock::now() + (is_full ? kHeartbeatInterval : Clock::duration());
   }
 }
@@ -233,7 +233,7 @@ void Worker::spawn_spare() {
     if (Result<Process> process = spawn(); process.ok()) {
       next_ = std::move(*process);
     }
-    next_spare_at_ = Clock::now() + kTakeWait;
+    next_spare_at_ = Clock::now() + kLeasePollTimeout;
   }
 }
 
@@ -291,7 +291,7 @@ void Worker::enforce_memory_limits() {
   if (Clock::now() < next_memory_check_at_) {
     return;
   }
-  next_memory_check_at_ = Clock::now() + kWeighInterval;
+  next_memory_check_at_ = Clock::now() + kMemorySampleInterval;
   for (auto& [token, job] : jobs_) {
     if (memory_of(job.process.child.pid()) > options_.memory_bytes) {
       job.is_over_memory_limit = true;
@@ -328,7 +328,7 @@ void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
     const uint64_t token = job.token.value();
     assigned_tokens.insert(token);
     const auto since = missing_since_.try_emplace(token, Clock::now()).first->second;
-    if (!jobs_.contains(token) && Clock::now() - since > 3 * kTakeWait) {
+    if (!jobs_.contains(token) && Clock::now() - since > 3 * kLeasePollTimeout) {
       const Assignment lost{.worker = options_, .job = std::string(job.name), .token = token};
       (void)end_assignment(*client_, lost, verbs::AttemptOutcome::kReturned, "");
     }

@@ -20,7 +20,7 @@ namespace quorate::kv {
 namespace {
 
 constexpr char kTooManyBytes[] = "the response would be too large; ask for fewer keys";
-constexpr char kSeveralGroups[] = "the keys are in several groups: give them the same {tag}";
+constexpr char kCrossGroupError[] = "the keys are in several groups: give them the same {tag}";
 
 void add(const PutManyResult& part, PutManyResult& sum) {
   sum.count += part.count;
@@ -271,7 +271,7 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
                       DoneOf<Verb> done) {
   ASSERT(!parts.empty());
   if (parts.size() > 1 && !options.fence.none()) {
-    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    done(Status(Code::kInvalidArgument, kCrossGroupError), {});
     return;
   }
   WriteOptions part_options = options;
@@ -335,7 +335,7 @@ void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<P
     part.items.push_back(item);
   }
   if (command.if_all_absent && parts.size() > 1) {
-    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    done(Status(Code::kInvalidArgument, kCrossGroupError), {});
     return;
   }
   split_write<PutMany>({parts.begin(), parts.end()}, options, std::move(done));
@@ -411,7 +411,7 @@ void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done)
     }
   }
   if (!is_one_group) {
-    done(Status(Code::kInvalidArgument, kSeveralGroups), {});
+    done(Status(Code::kInvalidArgument, kCrossGroupError), {});
     return;
   }
   propose(group, *checked, options, std::move(done));

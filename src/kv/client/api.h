@@ -403,7 +403,7 @@ class Api {
     }
     RETURN_IF_ERROR(check(options.fence));
     RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
-    if (options.fence.domain == kCacheFences && options.routing.none()) {
+    if (options.fence.domain == kCacheFenceDomain && options.routing.none()) {
       return Status(Code::kInvalidArgument, "there is no such lock domain");
     }
     begin_fenced(options.fence, out);

@@ -30,7 +30,7 @@ Status is_database(const std::string& name) {
 }
 
 Status ids_used_up() {
-  return Status(Code::kQuotaExceeded, "all " + std::to_string(kBeforeDatabases) +
+  return Status(Code::kQuotaExceeded, "all " + std::to_string(kRealKeyspaceIdMax) +
                                           " keyspace ids are used up; an id is never reused");
 }
 
@@ -52,7 +52,7 @@ Result<Keyspace> from_catalog_object(const meta::CatalogObject& object) {
   keyspace.object = object.id;
   keyspace.settings = *settings;
   keyspace.created_at = object.created_at;
-  if (!is_default(object.name) && object.id > kBeforeDatabases) {
+  if (!is_default(object.name) && object.id > kRealKeyspaceIdMax) {
     return ids_used_up();
   }
   if (!is_default(object.name)) {
@@ -207,7 +207,7 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
       parent_name(name),
       [this, finish, is_internal](const Status& status, Keyspace found) {
         // Internal work does not finish a change of the settings, which the node might refuse.
-        if (is_internal && found.settings.stage == KeyspaceSettings::LifecycleStage::kSettling) {
+        if (is_internal && found.settings.stage == KeyspaceSettings::LifecycleStage::kPropagating) {
           found.settings.stage = KeyspaceSettings::LifecycleStage::kReady;
         }
         if (status.ok()) {
@@ -225,7 +225,7 @@ void Keyspaces::finish_resolve(const Keyspace& found, const Shared& done) {
       api_.set_partitions(found.id, found.partitions);
       (*done)({}, found);
       return;
-    case KeyspaceSettings::LifecycleStage::kSettling: apply_settings(found, done); return;
+    case KeyspaceSettings::LifecycleStage::kPropagating: apply_settings(found, done); return;
     case KeyspaceSettings::LifecycleStage::kDropping: break;
   }
   (*done)(not_found_error(found.name), {});
@@ -338,7 +338,7 @@ void Keyspaces::create_object(const CreateRequest& create_request, const Shared&
   const auto* const catalogue = machine_cast<meta::State>(
       proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}})
           .machine);
-  if (catalogue != nullptr && catalogue->object_id_last() >= kBeforeDatabases) {
+  if (catalogue != nullptr && catalogue->object_id_last() >= kRealKeyspaceIdMax) {
     return (*done)(ids_used_up(), {});
   }
   KeyspaceSettings settings;
@@ -373,7 +373,7 @@ void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
       return;
     }
     KeyspaceSettings settings = found.settings;
-    settings.stage = KeyspaceSettings::LifecycleStage::kSettling;
+    settings.stage = KeyspaceSettings::LifecycleStage::kPropagating;
     ++settings.revision;
     apply_update(requested, settings);
     store_settings(found, settings,

@@ -47,10 +47,11 @@ inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 
 struct KeyspaceSettings {
   // Says how far the creation, change or removal of the keyspace has got. New settings are stored
-  // in the catalogue as kSettling, then sent to the data groups, and then marked kReady. A crash
-  // can interrupt these steps, so any client that finds kSettling or kDropping may complete them.
-  enum class LifecycleStage : uint8_t { kSettling = 0, kReady = 1, kDropping = 2 };
-  LifecycleStage stage = LifecycleStage::kSettling;
+  // in the catalogue as kPropagating, then sent to the data groups, and then marked kReady. A crash
+  // can interrupt these steps, so any client that finds kPropagating or kDropping may complete
+  // them.
+  enum class LifecycleStage : uint8_t { kPropagating = 0, kReady = 1, kDropping = 2 };
+  LifecycleStage stage = LifecycleStage::kPropagating;
   uint64_t revision = 1;  // grows with each change
   uint64_t keys_max = 0;  // the quota for all groups together; 0: no quota
   uint64_t bytes_max = 0;

@@ -31,7 +31,7 @@ class CommandBuilder {
     switch (lifetime.kind()) {
       case Expiration::Kind::kForever: break;
       case Expiration::Kind::kKeep: return word("keepttl");
-      case Expiration::Kind::kFor: return word("px").number(millis);
+      case Expiration::Kind::kRelativeTtl: return word("px").number(millis);
       case Expiration::Kind::kUntil: return word("pxat").number(millis);
     }
     return *this;

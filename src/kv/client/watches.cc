@@ -21,9 +21,9 @@ constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
 constexpr size_t kChangeBytes = 100;  // overhead of a change, besides its strings
 // A watch that covers more than this many groups gets proportionally smaller pages. The reason is
 // that each change is sent with a cursor, whose length grows with the number of groups.
-constexpr uint64_t kPlacesOfFullPage = 64;
+constexpr uint64_t kFullPageGroupsMax = 64;
 // The minimum interval between two queries to a group's leader.
-constexpr Duration kLeaderAskPause = Duration::millis(100);
+constexpr Duration kLeaderQueryIntervalMin = Duration::millis(100);
 
 Status compacted_error(GroupId group, Revision begin) {
   return Status(Code::kPreconditionFailed,
@@ -251,7 +251,7 @@ Instant Watches::PrefixWatch::advance(size_t group_index, const LocalReadView& v
     if (now < sources_[group_index].next_query_at) {
       return sources_[group_index].next_query_at;
     }
-    sources_[group_index].next_query_at = now + kLeaderAskPause;
+    sources_[group_index].next_query_at = now + kLeaderQueryIntervalMin;
     query_leader(group_index);
     return Instant::never();
   }
@@ -265,11 +265,11 @@ Instant Watches::PrefixWatch::advance(size_t group_index, const LocalReadView& v
 }
 
 Changes Watches::PrefixWatch::next_page_query(size_t group_index) const {
-  const uint64_t group_count = std::max<uint64_t>(sources_.size(), kPlacesOfFullPage);
+  const uint64_t group_count = std::max<uint64_t>(sources_.size(), kFullPageGroupsMax);
   return {.keyspace = spec_.keyspace,
           .prefix = spec_.prefix,
           .after = sink_.positions_[group_index].after,
-          .limit = std::max<uint64_t>(kPageItems * kPlacesOfFullPage / group_count, 1),
+          .limit = std::max<uint64_t>(kPageItems * kFullPageGroupsMax / group_count, 1),
           .bytes_max = kPageBytes};
 }
 

@@ -35,11 +35,11 @@ std::map<std::string, kv::KeyspaceId> keyspace_ids_by_name(const LocalReadView& 
   return ids;
 }
 
-void report_keyspaces(const LedMachines& led, Metrics& metrics) {
+void report_keyspaces(const LeaderMachines& led, Metrics& metrics) {
   if (const auto* const catalogue = machine_cast<meta::State>(led.catalogue.machine)) {
-    const uint64_t used = std::min<uint64_t>(catalogue->object_id_last(), kBeforeDatabases);
+    const uint64_t used = std::min<uint64_t>(catalogue->object_id_last(), kRealKeyspaceIdMax);
     metrics.gauge("quorate_kv_keyspace_ids_left", "How many more keyspaces can ever be created.")
-        .set(static_cast<int64_t>(kBeforeDatabases - used));
+        .set(static_cast<int64_t>(kRealKeyspaceIdMax - used));
   }
   for (const auto& [name, id] : keyspace_ids_by_name(led.catalogue)) {
     kv::KeyspaceUsage sum;

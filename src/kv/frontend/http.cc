@@ -257,7 +257,7 @@ constexpr KvRoute declared(KvRun run = &KeyHandlers::handle_verb<V, kCall>) {
 }
 
 constexpr std::string_view kKvGroup = "Keys and values";
-constexpr std::string_view kSameForBytes = "Base64 form of the parameter, for binary data.";
+constexpr std::string_view kBase64ParameterHelp = "Base64 form of the parameter, for binary data.";
 
 constexpr ParameterDoc kKeyspace = {"keyspace", ParameterLocation::kQuery, "string",
                                     "The keyspace to use. You can also set it with the "
@@ -295,7 +295,7 @@ constexpr ParameterDoc kGet[] = {
 constexpr ParameterDoc kWatch[] = {
     {"prefix", ParameterLocation::kQuery, "string",
      "Watch only keys with this prefix. Default: all keys."},
-    {"prefix_base64", ParameterLocation::kQuery, "string", kSameForBytes},
+    {"prefix_base64", ParameterLocation::kQuery, "string", kBase64ParameterHelp},
     {"after", ParameterLocation::kQuery, "string",
      "Resume after the event with this cursor. If all watched keys are in one Raft group, a "
      "revision works too. Default: start now."},
@@ -313,11 +313,11 @@ constexpr ParameterDoc kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParam
 constexpr std::string_view kItem =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
     R"("expires_at_ms":null,"ttl_ms":null})";
-constexpr std::string_view kItemMore =
+constexpr std::string_view kItemExtraFields =
     R"({"key_base64":"AP8=","value_base64":"AP8=","expires_at_ms":1,"ttl_ms":1,"type":"hash",)"
     R"("count":1,"next":"a","elements":[{"id":"1-0","field":"a","field_base64":"AP8=",)"
     R"("value":"1","value_base64":"AP8=","score":"1","fields":[{"field":"a","value":"1"}]}]})";
-constexpr std::string_view kTxnMore =
+constexpr std::string_view kTxnExtraFields =
     R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0},)"
     R"("compare":[{"key":"a","key_base64":"AP8=","version":1,"created":7,"modified":7,)"
     R"("value":"1","value_base64":"AP8=","exists":true,"is":"="}]})";
@@ -334,7 +334,7 @@ constexpr KvRoute kKvRoutes[] = {
       .parameters = kGet,
       .response_example = kItem,
       .returns_raw_value = true,
-      .response_extra_fields = kItemMore},
+      .response_extra_fields = kItemExtraFields},
      &KeyHandlers::get},
     declared<kv::Delete>(),
     declared<kv::Touch>(),
@@ -360,7 +360,7 @@ constexpr KvRoute kKvRoutes[] = {
       R"("else":[{"op":"get","key":"{u7}:seat"}]})",
       R"({"held":true,"revision":9,"answers":[{"version":1,"revision":8,"bytes":3},)"
       R"({"value":1,"version":1,"revision":9}]})",
-      RouteAccess::kKnown, kTxnMore},
+      RouteAccess::kKnown, kTxnExtraFields},
      &KeyHandlers::txn},
     {as_streaming(
          {Method::kGet, "/v1/kv:watch", kKvGroup,
@@ -430,7 +430,7 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     }
     if (in == ParameterLocation::kQuery && kv::is_bytes_field(field.name)) {
       route.parameters.push_back(
-          {route.texts.emplace_back(field.name).append("_base64"), in, type, kSameForBytes});
+          {route.texts.emplace_back(field.name).append("_base64"), in, type, kBase64ParameterHelp});
     }
   }
 }
@@ -833,7 +833,7 @@ namespace {
 
 // The target size of a response with one page of a collection. It also limits /v1/kv:commands,
 // which runs its commands group by group, and stops once the replies have reached this size.
-constexpr uint64_t kRepliesBytes = 1 << 20;
+constexpr uint64_t kResponseTargetBytes = 1 << 20;
 
 kv::RedisBatch make_batch(kv::KeyspaceId keyspace, std::string_view commands) {
   return {
@@ -1073,7 +1073,7 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
   }
 
   void run_next_group() {
-    if (group_batches_.empty() || bytes_ >= kRepliesBytes) {
+    if (group_batches_.empty() || bytes_ >= kResponseTargetBytes) {
       return respond();
     }
     const auto& [group, group_batch] = *group_batches_.begin();
@@ -1166,7 +1166,8 @@ Status KeyHandlers::browse(const KeyspaceRequest& keyspace_request, const kv::It
   const uint64_t limit =
       errors(parse_number(request.query_value("limit").value_or("100"), "limit"));
   RETURN_IF_ERROR(errors.status());
-  const uint64_t items_that_fit = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
+  const uint64_t items_that_fit =
+      1 + kResponseTargetBytes / (1 + item.value_bytes / (1 + item.count));
   const kv::ElementCursor cursor{item.type, request.path_parameter("key"),
                                  std::string(request.query_value("cursor").value_or("")),
                                  std::min({limit, items_that_fit, kElementsMax})};

@@ -16,7 +16,7 @@ using verb::Field;
 
 namespace {
 
-constexpr std::string_view kCoded = "_base64";
+constexpr std::string_view kBase64NameSuffix = "_base64";
 
 Status type_error(std::string_view name, std::string_view expected) {
   return invalid_argument_error("'" + std::string(name) + "' must be " + std::string(expected));
@@ -35,7 +35,7 @@ std::optional<T> value_or_record_error(verb::FieldSource& source, const Result<T
 // Decodes the field "NAME_base64", which a client gives instead of NAME.
 Result<std::string_view> decode_field(std::string_view name, bool has_text,
                                       std::string_view base64_text, kv::StringArena& texts) {
-  const std::string base64_name = std::string(name).append(kCoded);
+  const std::string base64_name = std::string(name).append(kBase64NameSuffix);
   if (has_text) {
     return invalid_argument_error("give '" + std::string(name) + "' or '" + base64_name +
                                   "', not both");
@@ -71,7 +71,7 @@ std::optional<std::string_view> QueryStringFields::text(const Field& field) {
     return request_.body;
   }
   const auto text = request_.query_value(field.name);
-  const auto base64_text = request_.query_value(std::string(field.name).append(kCoded));
+  const auto base64_text = request_.query_value(std::string(field.name).append(kBase64NameSuffix));
   if (base64_text) {
     return value_or_record_error(*this,
                                  decode_field(field.name, text.has_value(), *base64_text, texts_));
@@ -154,7 +154,7 @@ std::optional<std::string_view> JsonBodyFields::text(const Field& field) {
   }
   const auto text = string_of(value, field.name);
   if (kv::is_bytes_field(field.name)) {
-    const std::string base64_name = std::string(field.name).append(kCoded);
+    const std::string base64_name = std::string(field.name).append(kBase64NameSuffix);
     if (const auto base64_text = string_of(object_.if_contains(base64_name), base64_name)) {
       return value_or_record_error(
           *this, decode_field(field.name, text.has_value(), *base64_text, texts_));
@@ -216,8 +216,8 @@ Status JsonBodyFields::finish() {
   const std::span<const std::string_view> known_names(known_names_.data(), known_name_count_);
   for (const auto& field : object_) {
     const std::string_view name(field.key().data(), field.key().size());
-    const std::string_view plain =
-        name.substr(0, name.size() - (name.ends_with(kCoded) ? kCoded.size() : 0));
+    const std::string_view plain = name.substr(
+        0, name.size() - (name.ends_with(kBase64NameSuffix) ? kBase64NameSuffix.size() : 0));
     if (std::find(known_names.begin(), known_names.end(), plain) != known_names.end() &&
         (plain.size() == name.size() || kv::is_bytes_field(plain))) {
       continue;
@@ -226,7 +226,7 @@ Status JsonBodyFields::finish() {
     for (const std::string_view each : known_names) {
       names.append(names.empty() ? "" : ", ").append(each);
       if (kv::is_bytes_field(each)) {
-        names += ", " + std::string(each).append(kCoded);
+        names += ", " + std::string(each).append(kBase64NameSuffix);
       }
     }
     return invalid_argument_error("unknown field '" + std::string(name) +

@@ -22,7 +22,7 @@ struct KeyspaceHandlers {
 
 std::string_view stage_name(kv::KeyspaceSettings::LifecycleStage stage) {
   switch (stage) {
-    case kv::KeyspaceSettings::LifecycleStage::kSettling: return "settling";
+    case kv::KeyspaceSettings::LifecycleStage::kPropagating: return "settling";
     case kv::KeyspaceSettings::LifecycleStage::kReady: return "ready";
     case kv::KeyspaceSettings::LifecycleStage::kDropping: return "dropping";
   }

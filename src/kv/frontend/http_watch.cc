@@ -24,8 +24,9 @@ constexpr size_t kPieceBytes = 64 * 1024;
 // Writes a change as a JSON object, but without the cursor and the closing brace. The cursor
 // differs between watches, so the caller appends it.
 void write_change(GroupId group, const kv::Change& change, std::string& out) {
-  constexpr size_t kBesides = 256;
-  out.reserve(change.key.size() + change.value.size() + change.previous.size() + kBesides);
+  constexpr size_t kEventOverheadBytes = 256;
+  out.reserve(change.key.size() + change.value.size() + change.previous.size() +
+              kEventOverheadBytes);
   JsonWriter json(out);
   json.begin_object().field("type", name_of(change.kind));
   write_bytes("key", change.key, json);
@@ -124,7 +125,7 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     }
     // A client that has stopped reading keeps its queued large changes in memory. Disconnect it if
     // that memory runs out. On reconnecting, it resumes after the last change that it got in full.
-    const bool is_stuck = !json_cache_.has_room() && now - sent_at_ >= listener::kStuckTime;
+    const bool is_stuck = !json_cache_.has_room() && now - sent_at_ >= listener::kSlowReaderTimeout;
     if (is_stuck || !stream_->is_connected() || (pieces_.empty() && is_finished_)) {
       pieces_.clear();
       stream_->finish();
@@ -151,17 +152,17 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   // feeds, so a server-sent event needs no escaping: it is just a prefix, the JSON and a suffix.
   void send_large(std::string_view type, const ChangeJsonCache::Text& json,
                   const std::string& end) {
-    constexpr std::string_view kEventEnds = "\n\n";
+    constexpr std::string_view kEventTerminator = "\n\n";
     if (pieces_.empty()) {
       sent_at_ = Instant::never();
     }
     if (use_sse_) {
       std::string begin = sse_event(type, cursor(), "");
-      begin.resize(begin.size() - kEventEnds.size());
+      begin.resize(begin.size() - kEventTerminator.size());
       write(std::move(begin));
     }
     pieces_.push_back(json);
-    write(end + std::string(use_sse_ ? kEventEnds : "\n"));
+    write(end + std::string(use_sse_ ? kEventTerminator : "\n"));
   }
 
   ChangeJsonCache& json_cache_;

@@ -15,8 +15,8 @@ namespace {
 constexpr size_t kMatchBytesMin = 4;
 constexpr size_t kDistanceMax = 0xffff;
 constexpr size_t kLastLiterals = 5;
-constexpr size_t kLastMatchBefore = 12;
-constexpr size_t kInToken = 15;  // counts from this value up continue in extra bytes
+constexpr size_t kLastMatchMarginBytes = 12;
+constexpr size_t kTokenLengthMax = 15;  // counts from this value up continue in extra bytes
 constexpr unsigned kTableBitsMin = 8;
 constexpr unsigned kTableBitsMax = 13;
 // The search for matches increases its step size by one for every 2^kSkipShift bytes without a
@@ -41,7 +41,7 @@ class ValueCompressor {
 
   void run() {
     size_t at = 0;
-    while (at + kLastMatchBefore <= value_.size()) {
+    while (at + kLastMatchMarginBytes <= value_.size()) {
       const size_t source = find(at);
       if (source == at) {
         at += 1 + ((at - begin_) >> kSkipShift);
@@ -80,7 +80,7 @@ class ValueCompressor {
   void write_sequence(size_t at, size_t distance, size_t length) {
     ASSERT(distance >= 1 && distance <= kDistanceMax && length >= kMatchBytesMin);
     const size_t extra_length = length - kMatchBytesMin;
-    write_literals(at, std::min(extra_length, kInToken));
+    write_literals(at, std::min(extra_length, kTokenLengthMax));
     out_.push_back(static_cast<char>(distance & 0xff));
     out_.push_back(static_cast<char>(distance >> 8));
     write_extended_length(extra_length);
@@ -88,16 +88,16 @@ class ValueCompressor {
 
   void write_literals(size_t end, size_t match) {
     const size_t count = end - begin_;
-    out_.push_back(static_cast<char>(std::min(count, kInToken) << 4 | match));
+    out_.push_back(static_cast<char>(std::min(count, kTokenLengthMax) << 4 | match));
     write_extended_length(count);
     out_.append(value_, begin_, count);
   }
 
   void write_extended_length(size_t count) {
-    if (count < kInToken) {
+    if (count < kTokenLengthMax) {
       return;
     }
-    size_t left = count - kInToken;
+    size_t left = count - kTokenLengthMax;
     for (; left >= 255; left -= 255) {
       out_.push_back('\xff');
     }
@@ -128,9 +128,9 @@ class ValueDecompressor {
       out_.append(in_, 0, literals);
       in_.remove_prefix(literals);
       if (in_.empty()) {
-        return bytes_left() == 0 && (token & kInToken) == 0;
+        return bytes_left() == 0 && (token & kTokenLengthMax) == 0;
       }
-      if (!copy_match(token & kInToken)) {
+      if (!copy_match(token & kTokenLengthMax)) {
         return false;
       }
     }
@@ -150,7 +150,7 @@ class ValueDecompressor {
   // value 15 means that further bytes follow and must be added. Reading stops early if the sum
   // exceeds the size of the output.
   size_t read_extended_length(size_t count) {
-    if (count < kInToken) {
+    if (count < kTokenLengthMax) {
       return count;
     }
     uint8_t byte = 255;

@@ -13,13 +13,13 @@ namespace quorate::kv {
 namespace {
 
 constexpr uint8_t kHadPrevious = 1;
-constexpr uint8_t kValueIsPacked = 2;
-constexpr uint8_t kPreviousIsPacked = 4;
-constexpr uint8_t kEnds = 8;
+constexpr uint8_t kValueIsCompressed = 2;
+constexpr uint8_t kPreviousIsCompressed = 4;
+constexpr uint8_t kExpiryTime = 8;
 constexpr uint8_t kValueOmitted = 16;
 constexpr unsigned kTypeShift = 5;
 // Flag in the kind byte: a varint follows with the number of revisions skipped before this change.
-constexpr uint8_t kSkips = 128;
+constexpr uint8_t kHasRevisionGap = 128;
 
 // The maximum total size of an entry's tag, kind, varints and expiry time. The key and the values
 // are not included.
@@ -95,18 +95,19 @@ void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, Ap
     tag |= kValueOmitted;
   }
   if (entry.uncompressed_sizes.value > 0) {
-    tag |= kValueIsPacked;
+    tag |= kValueIsCompressed;
   }
   if (entry.uncompressed_sizes.previous > 0) {
-    tag |= kPreviousIsPacked;
+    tag |= kPreviousIsCompressed;
   }
   if (has_expiry) {
-    tag |= kEnds;
+    tag |= kExpiryTime;
   }
   UncheckedWriter writer(out.begin_append(kFieldsBytesMax + change.key.size() +
                                           change.value.size() + change.previous.size()));
   writer.u8(static_cast<uint8_t>(tag));
-  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) | (skipped > 0 ? kSkips : 0)));
+  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) |
+                                 (skipped > 0 ? kHasRevisionGap : 0)));
   if (skipped > 0) {
     writer.varint(skipped);
   }
@@ -132,15 +133,16 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
   Entry entry;
   const uint8_t tag = reader.u8();
   const uint8_t kind = reader.u8();
-  entry.change.kind = static_cast<Change::Kind>(kind & ~kSkips);
-  entry.change.revision = Revision(last.value() + 1 + ((kind & kSkips) != 0 ? reader.varint() : 0));
+  entry.change.kind = static_cast<Change::Kind>(kind & ~kHasRevisionGap);
+  entry.change.revision =
+      Revision(last.value() + 1 + ((kind & kHasRevisionGap) != 0 ? reader.varint() : 0));
   entry.change.type = static_cast<redis::Type>(tag >> kTypeShift);
   entry.change.had_previous = (tag & kHadPrevious) != 0;
   entry.change.value_omitted = (tag & kValueOmitted) != 0;
   entry.at = before + Duration::micros(read_signed(reader));
   entry.keyspace = reader.id<KeyspaceId>();
   entry.change.key = reader.bytes();
-  entry.uncompressed_sizes.value = (tag & kValueIsPacked) != 0 ? reader.varint() : 0;
+  entry.uncompressed_sizes.value = (tag & kValueIsCompressed) != 0 ? reader.varint() : 0;
   if (entry.change.type == redis::Type::kString) {
     entry.change.value = reader.bytes();
   } else {
@@ -148,10 +150,10 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
   }
   entry.change.version = reader.varint();
   if (entry.change.had_previous) {
-    entry.uncompressed_sizes.previous = (tag & kPreviousIsPacked) != 0 ? reader.varint() : 0;
+    entry.uncompressed_sizes.previous = (tag & kPreviousIsCompressed) != 0 ? reader.varint() : 0;
     entry.change.previous = reader.bytes();
   }
-  if ((tag & kEnds) != 0) {
+  if ((tag & kExpiryTime) != 0) {
     entry.expires = reader.stamp();
   }
   ASSERT(reader.ok());

@@ -7,7 +7,7 @@
 // for older changes fail with "compacted".
 //
 // A single large write must not push out changes that an up-to-date watcher has yet to read,
-// because that would end the watch. So each command counts as at most kCommandCountedMax bytes
+// because that would end the watch. So each command counts as at most kCommandChargeBytesMax bytes
 // against the size limit, whatever its real size. A second, hard limit (kBytesMax) bounds the real
 // memory. It leaves room for the most that one command can add:
 //
@@ -59,14 +59,14 @@ class ChangeHistory {
  public:
   // Each command counts as at most this many bytes against the history's size limit. So a large
   // command cannot push out the changes that watchers are about to read.
-  static constexpr size_t kCommandCountedMax = limits::kKvHistoryBytesMax / 16;
+  static constexpr size_t kCommandChargeBytesMax = limits::kKvHistoryBytesMax / 16;
   // A change normally includes the key's old value. Once the old values in one log entry add up to
   // this size, further ones are omitted, because copying a large old value would take as long as
   // the write itself.
   static constexpr size_t kPreviousBytesMax = 1024 * 1024;
   // The hard limit on the history's real memory use. The normal size limit does not bound memory,
-  // because it counts at most kCommandCountedMax bytes per command. The hard limit leaves room for
-  // the largest command.
+  // because it counts at most kCommandChargeBytesMax bytes per command. The hard limit leaves room
+  // for the largest command.
   static constexpr size_t kBytesMax = 6 * limits::kValueBytesMax;
 
   explicit ChangeHistory(size_t charged_bytes_max = limits::kKvHistoryBytesMax)
@@ -85,9 +85,10 @@ class ChangeHistory {
     Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
   };
   // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
-  // They reset the byte budgets per entry (kPreviousBytesMax) and per command (kCommandCountedMax).
+  // They reset the byte budgets per entry (kPreviousBytesMax) and per command
+  // (kCommandChargeBytesMax).
   void begin_entry() { previous_bytes_left_ = kPreviousBytesMax; }
-  void begin_command() { command_bytes_left_ = kCommandCountedMax; }
+  void begin_command() { command_bytes_left_ = kCommandChargeBytesMax; }
   // REQUIRES: revisions increase. Gaps are allowed, because key changes and Pub/Sub messages share
   // one sequence of revisions but are stored in separate ChangeHistory objects.
   void append(const Entry& entry);
@@ -135,7 +136,7 @@ class ChangeHistory {
   void prefetch_end() const {
     if (!blocks_.empty()) {
       const std::string_view bytes = blocks_.back().bytes.view();
-      prefetch_address(bytes.data() + bytes.size(), kUsualBytes);
+      prefetch_address(bytes.data() + bytes.size(), kTypicalSizeBytes);
     }
   }
 
@@ -166,7 +167,7 @@ class ChangeHistory {
     size_t charged_bytes = 0;
   };
   static constexpr size_t kBlockBytes = 64 * 1024;
-  static constexpr size_t kUsualBytes = 192;  // the typical size of an encoded change
+  static constexpr size_t kTypicalSizeBytes = 192;  // the typical size of an encoded change
 
   static void write(const Entry& entry, uint64_t skipped, Stamp before, AppendBuffer& out);
   [[nodiscard]] static Entry read_one(Reader& reader, Revision last, Stamp before);
@@ -176,9 +177,9 @@ class ChangeHistory {
   std::deque<Block> blocks_;
   size_t bytes_ = 0;
   size_t charged_bytes_ = 0;
-  // The remaining byte budgets of the current command (see kCommandCountedMax) and of the current
-  // log entry (see kPreviousBytesMax).
-  size_t command_bytes_left_ = kCommandCountedMax;
+  // The remaining byte budgets of the current command (see kCommandChargeBytesMax) and of the
+  // current log entry (see kPreviousBytesMax).
+  size_t command_bytes_left_ = kCommandChargeBytesMax;
   size_t previous_bytes_left_ = kPreviousBytesMax;
   Revision begin_;
   Revision end_;

@@ -67,7 +67,7 @@ inline void KeyCommandExecutor::write(KeyHandle& handle, std::string_view value,
     keys_.notify(redis::KeyspaceEventClass::kNew, "new", handle);
   }
   keys_.notify(redis::KeyspaceEventClass::kString, "set", handle);
-  if (lifetime.kind() >= Expiration::Kind::kFor) {
+  if (lifetime.kind() >= Expiration::Kind::kRelativeTtl) {
     keys_.notify(redis::KeyspaceEventClass::kGeneric, "expire", handle);
   }
 }
@@ -77,19 +77,20 @@ inline void KeyCommandExecutor::write(KeyHandle& handle, std::string_view value,
 Answer KeyCommandExecutor::run(const PutMany& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_work(command, context.at));
   RETURN_IF_ERROR(check_many(command, context));
-  // Looking up a key misses the CPU cache twice. So prefetch the hash slot of the key that is kFar
-  // items ahead, and the table entry of the key that is kNear items ahead.
-  constexpr size_t kFar = 8;
-  constexpr size_t kNear = 4;
-  std::array<uint64_t, kFar> hashes{};
+  // Looking up a key misses the CPU cache twice. So prefetch the hash slot of the key that is
+  // kFarPrefetchGap items ahead, and the table entry of the key that is kNearPrefetchGap items
+  // ahead.
+  constexpr size_t kFarPrefetchGap = 8;
+  constexpr size_t kNearPrefetchGap = 4;
+  std::array<uint64_t, kFarPrefetchGap> hashes{};
   const size_t count = command.items.size() - (MUTANT(batch_drops_its_last_item) ? 1 : 0);
   for (size_t at = 0, prefetched = 0; at < count; ++at) {
-    for (; prefetched < std::min(count, at + kFar); ++prefetched) {
+    for (; prefetched < std::min(count, at + kFarPrefetchGap); ++prefetched) {
       const TableKey key(command.keyspace, RecordKind::kKey, command.items[prefetched].key);
-      hashes[prefetched % kFar] = keys_.table().prefetch(key.view());
+      hashes[prefetched % kFarPrefetchGap] = keys_.table().prefetch(key.view());
     }
-    if (at + kNear < prefetched) {
-      keys_.table().prefetch_entry(hashes[(at + kNear) % kFar]);
+    if (at + kNearPrefetchGap < prefetched) {
+      keys_.table().prefetch_entry(hashes[(at + kNearPrefetchGap) % kFarPrefetchGap]);
     }
     const PutMany::Item& item = command.items[at];
     KeyHandle handle(command.keyspace, item.key);
@@ -157,14 +158,16 @@ void KeyCommandExecutor::find_item(KeyHandle& handle, const ApplyContext& contex
 // limit already bounds the work. The estimate is only needed if indexes must parse the values, or
 // if the batch may overwrite a lot of data.
 Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
-  const uint64_t parsing_work = kIndexingWork * keys_.indexes().indexes_of(command.keyspace).size();
+  const uint64_t parsing_work =
+      kIndexingWorkPerByte * keys_.indexes().indexes_of(command.keyspace).size();
   const uint64_t replaced_bytes_max =
       std::min<uint64_t>(keys_.table().bytes(), command.items.size() * limits::kValueBytesMax);
   if (command.items.size() <= 1 ||
-      (parsing_work == 0 && replaced_bytes_max / kRemovedPerWork <= limits::kKvWorkBytesMax / 2)) {
+      (parsing_work == 0 &&
+       replaced_bytes_max / kRemovedBytesPerWork <= limits::kKvWorkBytesMax / 2)) {
     return Status::success();
   }
-  static_assert(kLargeWork == 1 + kPackingWork,
+  static_assert(kLargeValueWorkPerByte == 1 + kCompressWorkPerByte,
                 "a large value must cost as much as a compressed one");
   constexpr uint64_t kLargeItemBytes = 1024;
   uint64_t work = 0;
@@ -175,8 +178,8 @@ Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
       size->second = keys_.read(command.keyspace, item.key, at).logical_bytes;
     }
     const uint64_t bytes = item.value.size();
-    work += bytes * (bytes >= kLargeItemBytes ? kLargeWork : 1) + size->second / kRemovedPerWork +
-            parsing_work * (size->second + bytes);
+    work += bytes * (bytes >= kLargeItemBytes ? kLargeValueWorkPerByte : 1) +
+            size->second / kRemovedBytesPerWork + parsing_work * (size->second + bytes);
     size->second = bytes;
   }
   if (work > limits::kKvWorkBytesMax) {
@@ -194,9 +197,10 @@ namespace {
 // Copies the names of the first few keys from `begin` on, in descending order, and prefetches their
 // hash buckets. A removal invalidates every cursor, so this saves a search for each key.
 void prefetch_ahead(const Table& table, const TableKey& begin, std::vector<std::string>& names) {
-  constexpr size_t kNamesMax = 16;
+  constexpr size_t kPrefetchKeysMax = 16;
   for (Table::Cursor at = table.at_or_after(begin.view());
-       names.size() < kNamesMax && at.valid() && at.key().starts_with(begin.prefix()); at.next()) {
+       names.size() < kPrefetchKeysMax && at.valid() && at.key().starts_with(begin.prefix());
+       at.next()) {
     (void)table.prefetch(at.key());
     names.emplace_back(at.key().substr(begin.prefix().size()));
   }
@@ -278,7 +282,8 @@ bool relation_holds(Compare::Relation relation, const T& left, const T& right) {
 }
 
 std::string fence_watermark_key(KeyspaceId keyspace, const Fence& fence) {
-  return std::string(TableKey(keyspace, RecordKind::kSpace, kMark + watermark_name(fence)).view());
+  return std::string(
+      TableKey(keyspace, RecordKind::kKeyspaceMeta, kFenceTag + watermark_name(fence)).view());
 }
 
 }  // namespace
@@ -295,7 +300,7 @@ bool compare_holds(const KeyStore& keys, const Compare& compare, KeyspaceId keys
       return relation_holds(compare.relation, item.created.value(), compare.number);
     case Compare::Property::kModified:
       return relation_holds(compare.relation, item.modified.value(), compare.number);
-    case Compare::Property::kEnds:
+    case Compare::Property::kExpiryTime:
       return relation_holds(compare.relation, item.expiry_micros(), compare.number);
     case Compare::Property::kValue: break;
   }
@@ -317,9 +322,9 @@ Duration fence_lifetime(const KeyStore& keys, KeyspaceId keyspace, const Fence& 
                           static_cast<char>(redis::MetaRowKind::kSettings) +
                           std::string(redis::kFenceLifetimeSetting);
   uint32_t seconds = 0;
-  if (fence.domain == kCacheFences ||
+  if (fence.domain == kCacheFenceDomain ||
       !parse_whole_number(keys.table().find(key).value_or(""), seconds)) {
-    return kFenceKept;
+    return kFenceLifetimeDefault;
   }
   return Duration::seconds(seconds);
 }
@@ -366,11 +371,11 @@ Answer KeyCommandExecutor::run(const ResetFence& command, const ApplyContext&) {
 namespace {
 
 using Wide = unsigned __int128;
-constexpr uint64_t kMicro = 1'000'000;
+constexpr uint64_t kMicrotokensPerToken = 1'000'000;
 constexpr int64_t kWaitMicrosMax = limits::kTtlMillisMax * 1'000;
 // The expiry time of a bucket's record is rounded up to a whole second. It then rarely changes, so
 // a busy bucket does not have to be moved in the expiry queue with each request.
-constexpr int64_t kEndStepMicros = 1'000'000;
+constexpr int64_t kExpiryRoundingMicros = 1'000'000;
 
 uint64_t period_of(const RateLimit& command) {
   ASSERT(command.period.micros() > 0);
@@ -378,11 +383,12 @@ uint64_t period_of(const RateLimit& command) {
 }
 
 void refill(TokenBucket& bucket, const RateLimit& command, Stamp at) {
-  const uint64_t capacity = command.burst * kMicro;
+  const uint64_t capacity = command.burst * kMicrotokensPerToken;
   const uint64_t period = period_of(command);
   const Duration elapsed = std::max(at - bucket.filled_at, Duration());
   const Wide remainder = bucket.remainder < period ? bucket.remainder : 0;
-  const Wide gained = static_cast<Wide>(elapsed.micros()) * (command.tokens * kMicro) + remainder;
+  const Wide gained =
+      static_cast<Wide>(elapsed.micros()) * (command.tokens * kMicrotokensPerToken) + remainder;
   const Wide sum = bucket.micro_tokens + gained / period;
   bucket.filled_at = std::max(at, bucket.filled_at);
   bucket.micro_tokens = static_cast<uint64_t>(std::min<Wide>(sum, capacity));
@@ -397,13 +403,13 @@ Duration time_until_tokens(const TokenBucket& bucket, const RateLimit& command,
   }
   const Wide deficit =
       static_cast<Wide>(micro_tokens - bucket.micro_tokens) * period_of(command) - bucket.remainder;
-  const Wide per_micro = command.tokens * kMicro;
+  const Wide per_micro = command.tokens * kMicrotokensPerToken;
   const Wide micros = (deficit + per_micro - 1) / per_micro;
   return Duration::micros(static_cast<int64_t>(std::min<Wide>(micros, kWaitMicrosMax)));
 }
 
 Stamp rounded_up(Stamp end) {
-  return Stamp::from_micros((end.micros() / kEndStepMicros + 1) * kEndStepMicros);
+  return Stamp::from_micros((end.micros() / kExpiryRoundingMicros + 1) * kExpiryRoundingMicros);
 }
 
 }  // namespace
@@ -420,17 +426,17 @@ Answer take_tokens(KeyStore& keys, const RateLimit& command, Stamp at) {
   if (hint.found()) {
     refill(bucket, command, at);
   } else {
-    bucket = {Stamp::never(), at, command.burst * kMicro, 0};
+    bucket = {Stamp::never(), at, command.burst * kMicrotokensPerToken, 0};
   }
   RateLimitResult result;
-  const uint64_t cost = command.cost * kMicro;
+  const uint64_t cost = command.cost * kMicrotokensPerToken;
   result.allowed = bucket.micro_tokens >= cost;
   if (result.allowed) {
     bucket.micro_tokens -= cost;
   }
-  result.tokens_left = bucket.micro_tokens / kMicro;
+  result.tokens_left = bucket.micro_tokens / kMicrotokensPerToken;
   result.retry_after = result.allowed ? Duration() : time_until_tokens(bucket, command, cost);
-  result.full_after = time_until_tokens(bucket, command, command.burst * kMicro);
+  result.full_after = time_until_tokens(bucket, command, command.burst * kMicrotokensPerToken);
   if (!result.allowed || cost == 0 || MUTANT(bucket_forgets)) {
     return result;
   }

@@ -11,8 +11,8 @@
 namespace quorate::kv {
 namespace {
 
-constexpr size_t kItemOverheadBytes = 32;  // estimated size of an item's numeric fields
-constexpr size_t kUnpackedMax = 1;         // earlier decompressed values that get() keeps valid
+constexpr size_t kItemOverheadBytes = 32;     // estimated size of an item's numeric fields
+constexpr size_t kDecompressedValuesMax = 1;  // earlier decompressed values that get() keeps valid
 
 }  // namespace
 
@@ -29,7 +29,7 @@ Item KeyQueryExecutor::to_item(const KeyRecord& record, bool with_value) const {
 }
 
 Item KeyQueryExecutor::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
-  while (decompressed_.size() > kUnpackedMax) {
+  while (decompressed_.size() > kDecompressedValuesMax) {
     decompressed_.pop_front();
   }
   return to_item(keys_.read(keyspace, key, now), true);
@@ -80,8 +80,8 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
   page.revision = revision();
   // The client wants one random key. A pick may hit an expired key, which is rare, so try a few
   // times before falling back to an ordinary scan.
-  constexpr uint64_t kTries = 16;
-  for (uint64_t attempted = 0; scan.random != 0 && attempted < kTries; ++attempted) {
+  constexpr uint64_t kAttemptCountMax = 16;
+  for (uint64_t attempted = 0; scan.random != 0 && attempted < kAttemptCountMax; ++attempted) {
     const Table::Cursor random_entry =
         keys_.table().random_between(begin.view(), limit_key, scan.random + attempted);
     const KeyRecord record =

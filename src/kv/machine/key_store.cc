@@ -36,7 +36,7 @@ Stamp queue_time_of(std::string_view table_key, std::string_view record) {
   switch (parts.kind) {
     case RecordKind::kKey: return key_record_of(record).queued_at();
     case RecordKind::kBucket: return bucket_of(record).end;
-    case RecordKind::kSpace:
+    case RecordKind::kKeyspaceMeta:
       return is_fence_watermark(parts) ? watermark_of(record).end : Stamp::never();
     case RecordKind::kIndex:
     case RecordKind::kRow:
@@ -349,7 +349,7 @@ void KeyStore::patch_header(KeyHandle& handle, const KeyHeader& header) {
 }
 
 void KeyStore::charge_write(const KeyHandle& handle, uint64_t new_bytes) {
-  work_ += new_bytes + handle.logical_bytes / kRemovedPerWork;
+  work_ += new_bytes + handle.logical_bytes / kRemovedBytesPerWork;
   if (handle.item.found()) {
     change_cost_.charge_update(handle.name.size(), handle.logical_bytes, new_bytes);
   } else {
@@ -364,7 +364,7 @@ bool KeyStore::try_compress(KeyspaceId keyspace, std::string_view value) {
   if (threshold == 0 || value.size() < threshold || value.size() > limits::kKvCompressBytesMax) {
     return false;
   }
-  work_ += kPackingWork * value.size();
+  work_ += kCompressWorkPerByte * value.size();
   return pack(value, value_buffer_);
 }
 
@@ -375,7 +375,8 @@ bool KeyStore::plan_index_updates(KeyHandle& handle, std::string_view value) {
     return false;
   }
   load_value(handle);
-  work_ += kIndexingWork * indexes_.plan(handle.keyspace, handle.name, handle.item.value, value);
+  work_ +=
+      kIndexingWorkPerByte * indexes_.plan(handle.keyspace, handle.name, handle.item.value, value);
   return true;
 }
 
@@ -386,7 +387,7 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   if (handle.item.type == redis::Type::kStream) {
     sequencer_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
   }
-  work_ += handle.logical_bytes / kRemovedPerWork;
+  work_ += handle.logical_bytes / kRemovedBytesPerWork;
   change_cost_.charge_erase(handle.name.size(), handle.logical_bytes);
   if (kind == Change::Kind::kExpire && !sequencer_.is_speculating()) {
     ++expired_keys_;
@@ -487,7 +488,7 @@ bool KeyStore::expire_first() {
     }
     update_deadline(expiry_queue_, key, handle.queued_at(), handle.item.expires);
     // A snapshot in progress may copy the whole record, as it does for a removal.
-    work_ += handle.logical_bytes / kRemovedPerWork;
+    work_ += handle.logical_bytes / kRemovedBytesPerWork;
     patch_header(handle, header_with_expiry(handle, {handle.item.expires}));
     return false;
   }
@@ -534,8 +535,8 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
     keyspaces_.count_fence(key, sign);
     return true;
   }
-  if (parts.kind == RecordKind::kSpace) {
-    return parts.name == kSpaceName && keyspaces_.restore(parts.keyspace, record);
+  if (parts.kind == RecordKind::kKeyspaceMeta) {
+    return parts.name == kSettingsRecordName && keyspaces_.restore(parts.keyspace, record);
   }
   if (parts.kind == RecordKind::kIndex) {
     return indexes_.update_derived_state(parts, record, sign);
@@ -609,7 +610,7 @@ void KeyStore::check_invariants() const {
         ++with_field_ttls;
       }
       recounted[parts.keyspace].add(usage_delta_of(parts.name, record, 1));
-    } else if (parts.kind == RecordKind::kSpace && !is_fence_watermark(parts)) {
+    } else if (parts.kind == RecordKind::kKeyspaceMeta && !is_fence_watermark(parts)) {
       recounted.try_emplace(parts.keyspace);
     } else if (parts.kind == RecordKind::kIndex) {
       ASSERT(!indexes_.indexes_of(parts.keyspace).empty());

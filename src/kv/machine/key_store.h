@@ -35,16 +35,17 @@ namespace quorate::kv {
 
 // A command blocks its replica while it is applied, so its CPU work is estimated and limited.
 // Copying one byte costs 1 unit of work.
-//   kPackingWork      the cost of compressing one byte
-//   kLargeWork        the cost per byte of storing a large value in a batch; such a value is
+//   kCompressWorkPerByte      the cost of compressing one byte
+//   kLargeValueWorkPerByte        the cost per byte of storing a large value in a batch; such a
+//   value is
 //                     either compressed or needs new memory in the table and the history
-//   kIndexingWork     the cost of parsing one byte for an index
-//   kRemovedPerWork   the number of bytes that can be removed for 1 unit
+//   kIndexingWorkPerByte     the cost of parsing one byte for an index
+//   kRemovedBytesPerWork   the number of bytes that can be removed for 1 unit
 //   kBulkRemovalWork  the cost of each key that DeleteRange or make_room() removes
-inline constexpr uint64_t kPackingWork = 3;
-inline constexpr uint64_t kLargeWork = 4;
-inline constexpr uint64_t kIndexingWork = 2;
-inline constexpr uint64_t kRemovedPerWork = 8;
+inline constexpr uint64_t kCompressWorkPerByte = 3;
+inline constexpr uint64_t kLargeValueWorkPerByte = 4;
+inline constexpr uint64_t kIndexingWorkPerByte = 2;
+inline constexpr uint64_t kRemovedBytesPerWork = 8;
 inline constexpr uint64_t kBulkRemovalWork = 128;
 
 // A CPU core can wait for about this many cache misses at once.

@@ -37,7 +37,7 @@ Answer KeyspaceExecutor::run(const SetCompression& command, const ApplyContext&)
 Answer KeyspaceExecutor::store_settings(KeyspaceId keyspace, const KeyspaceRecord& record,
                                         uint64_t revision) {
   keyspaces_.put(keyspace, record);
-  sequencer_.record_change(keyspace, {.kind = Change::Kind::kSettle, .version = revision});
+  sequencer_.record_change(keyspace, {.kind = Change::Kind::kSettingsChanged, .version = revision});
   return AdminResult{1};
 }
 
@@ -45,10 +45,10 @@ Answer KeyspaceExecutor::store_settings(KeyspaceId keyspace, const KeyspaceRecor
 // still in flight.
 Answer KeyspaceExecutor::run(const DropKeyspace& command, const ApplyContext&) {
   KeyspaceRecord record = keyspaces_.record(command.keyspace);
-  if (record.drop_state != KeyspaceRecord::DropState::kLives) {
+  if (record.drop_state != KeyspaceRecord::DropState::kNotDropped) {
     return AdminResult{};
   }
-  record.drop_state = KeyspaceRecord::DropState::kIsRemoved;
+  record.drop_state = KeyspaceRecord::DropState::kRemovalInProgress;
   keyspaces_.put(command.keyspace, record);
   // Cancel the pending index and cleanup work of the keyspace's Redis databases. The background
   // cleanup of the whole keyspace will erase those databases and their indexes anyway.
@@ -97,7 +97,7 @@ Answer KeyspaceExecutor::run(const Cleanup& command, const ApplyContext& context
   while (items_left > 0 && !needs_cleanup_.empty() && !keys_.is_work_limit_reached()) {
     const KeyspaceId keyspace = *needs_cleanup_.begin();
     const bool is_dropped =
-        keyspaces_.record(keyspace).drop_state == KeyspaceRecord::DropState::kIsRemoved;
+        keyspaces_.record(keyspace).drop_state == KeyspaceRecord::DropState::kRemovalInProgress;
     if (is_dropped ? clean_up_dropped(keyspace, items_left)
                    : indexes_.maintain(keyspace, context.at, items_left)) {
       needs_cleanup_.erase(keyspace);
@@ -112,7 +112,7 @@ Answer KeyspaceExecutor::run(const Cleanup& command, const ApplyContext& context
 bool KeyspaceExecutor::clear_database(KeyspaceId keyspace, uint64_t& items_left) {
   const TableKey prefixes[] = {{keyspace, RecordKind::kKey, {}},
                                {keyspace, RecordKind::kBucket, {}},
-                               {keyspace, RecordKind::kSpace, {&kMark, 1}},
+                               {keyspace, RecordKind::kKeyspaceMeta, {&kFenceTag, 1}},
                                {keyspace, RecordKind::kIndex, {&kEntry, 1}},
                                {keyspace, RecordKind::kIndex, {}}};
   for (const TableKey& begin : prefixes) {

@@ -67,7 +67,7 @@ TEST_F(KeyspaceExecutorTest, dropping_a_keyspace_deletes_only_its_own_redis_data
 
 TEST(KvDatabases, each_database_has_its_own_id_and_only_the_rights_of_its_keyspace) {
   const auto service = static_cast<uint8_t>(ServiceId::kKv);
-  for (const uint32_t number : {0u, 1u, 7u, kBeforeDatabases}) {
+  for (const uint32_t number : {0u, 1u, 7u, kRealKeyspaceIdMax}) {
     const Caller owner("owner", {{service, false, number, "", rights::kAll}});
     const Caller other("other", {{service, false, number + 1, "", rights::kAll}});
     for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {

@@ -22,7 +22,7 @@ bool defines_quota(const KeyspaceRecord& record) {
 }
 
 TableKey keyspace_record_key(KeyspaceId keyspace) {
-  return {keyspace, RecordKind::kSpace, kSpaceName};
+  return {keyspace, RecordKind::kKeyspaceMeta, kSettingsRecordName};
 }
 
 uint64_t nominal_size(int64_t keys, int64_t bytes) {
@@ -137,7 +137,7 @@ Status KeyspaceTable::check_not_dropped(KeyspaceId keyspace) const {
 std::vector<KeyspaceId> KeyspaceTable::dropping_keyspaces() const {
   std::vector<KeyspaceId> found;
   for (const auto& [keyspace, state] : keyspaces_) {
-    if (state.record.drop_state == KeyspaceRecord::DropState::kIsRemoved) {
+    if (state.record.drop_state == KeyspaceRecord::DropState::kRemovalInProgress) {
       found.push_back(keyspace);
     }
   }
@@ -162,7 +162,7 @@ Status KeyspaceTable::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t by
     return Status::success();
   }
   const KeyspaceRecord& quota = found->second.record;
-  if (quota.drop_state != KeyspaceRecord::DropState::kLives) {
+  if (quota.drop_state != KeyspaceRecord::DropState::kNotDropped) {
     return Status(Reason::kKeyspaceDropped);
   }
   UsageDelta used = quota_usage(found->first);

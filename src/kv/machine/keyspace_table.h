@@ -60,7 +60,7 @@ class KeyspaceTable {
   // Returns the settings of a keyspace, or the defaults (live, no quota) if none are stored.
   [[nodiscard]] const KeyspaceRecord& record(KeyspaceId keyspace) const;
   [[nodiscard]] bool is_live(KeyspaceId keyspace) const {
-    return record(keyspace).drop_state == KeyspaceRecord::DropState::kLives;
+    return record(keyspace).drop_state == KeyspaceRecord::DropState::kNotDropped;
   }
   // Fails if the keyspace was dropped.
   [[nodiscard]] Status check_not_dropped(KeyspaceId keyspace) const;

@@ -55,7 +55,8 @@ TEST_F(KeyspaceTableTest, an_evicting_keyspace_may_exceed_its_quota_but_a_single
 
 TEST_F(KeyspaceTableTest, a_dropped_keyspace_refuses_writes_also_after_a_restore) {
   ASSERT_TRUE(keyspaces.restore(
-      kShop, encode_keyspace_record({.drop_state = KeyspaceRecord::DropState::kIsRemoved})));
+      kShop,
+      encode_keyspace_record({.drop_state = KeyspaceRecord::DropState::kRemovalInProgress})));
   EXPECT_EQ(keyspaces.check_quota(kShop, 0, 0).code(), Code::kNotFound);
   EXPECT_EQ(keyspaces.dropping_keyspaces(), std::vector{kShop});
   EXPECT_FALSE(keyspaces.restore(KeyspaceId(8), "x"));

@@ -24,14 +24,14 @@
 //   record = expiry stamp, stamp of the last refill, millionths of tokens varint, rounding
 //            remainder varint
 //
-// kSpace (2), with the name "quota": the settings of the keyspace.
+// kKeyspaceMeta (2), with the name "quota": the settings of the keyspace.
 //   record = flags u8, revision varint, key quota varint, byte quota varint, [compression revision
 //            varint, compression threshold varint]
 //   flags  = bits 0-1  0 in use, 1 dropped and being emptied, 2 dropped and empty
 //            bit 2     the two compression fields are present
 //
-// kSpace (2), with a name that begins with 0x00: the largest fencing token seen for a lock. The
-// rest of the name and the record are defined in verb/fence.h.
+// kKeyspaceMeta (2), with a name that begins with 0x00: the largest fencing token seen for a lock.
+// The rest of the name and the record are defined in verb/fence.h.
 //
 // kIndex (3): the definition of a secondary index, or one of its entries.
 //   definition  name   = 0x00, name of the index
@@ -66,13 +66,13 @@ namespace quorate::kv {
 enum class RecordKind : uint8_t {
   kKey = 0,
   kBucket = 1,
-  kSpace = 2,
+  kKeyspaceMeta = 2,
   kIndex = 3,
   kRow = 4,
   kCleanupTask = 5
 };
 inline constexpr unsigned kKindBits = 3;
-static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowMark);
+static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowKeyPrefix);
 
 // The "nominal" size of a table is the size of its keys and records, plus a fixed overhead per
 // record. Unlike the real memory use, it is the same on all replicas, so the result of a command
@@ -189,7 +189,7 @@ class KeyHeader {
   KeyHeader(Revision created, Revision modified, uint64_t version, KeyExpiry expiry,
             bool is_fixed = false) {
     if (is_fixed) {
-      bytes_[size_++] = kIsFixed | kHasEnd;
+      bytes_[size_++] = kHasFixedHeader | kHasExpiryTime;
       append_fixed(modified.value());
       append_fixed(modified - created);
       append_fixed(version);
@@ -197,7 +197,7 @@ class KeyHeader {
       return;
     }
     const bool has_expiry = expiry.at != Stamp::never();
-    bytes_[size_++] = has_expiry ? kHasEnd : 0;
+    bytes_[size_++] = has_expiry ? kHasExpiryTime : 0;
     append(modified.value());
     append(modified - created);
     append(version);
@@ -208,7 +208,7 @@ class KeyHeader {
 
   // Marks the value that follows this header as compressed. `value_bytes` is its original size.
   void set_compressed(uint64_t value_bytes) {
-    bytes_[0] = static_cast<char>(bytes_[0] | kIsPacked);
+    bytes_[0] = static_cast<char>(bytes_[0] | kIsCompressed);
     append(value_bytes);
   }
 
@@ -227,12 +227,12 @@ class KeyHeader {
 
   [[nodiscard]] std::string_view view() const { return {bytes_, size_}; }
 
-  static constexpr char kHasEnd = 1;
-  static constexpr char kIsPacked = 2;
+  static constexpr char kHasExpiryTime = 1;
+  static constexpr char kIsCompressed = 2;
   static constexpr int kTypeShift = 2;
   static constexpr int kTypeMask = 7;
   static constexpr char kHasFieldTtls = 32;
-  static constexpr char kIsFixed = 64;
+  static constexpr char kHasFixedHeader = 64;
   static constexpr uint8_t kHasWindow = 128;
 
  private:
@@ -288,18 +288,18 @@ struct KeyRecord {
 };
 
 [[nodiscard]] inline bool parse_key_record(std::string_view bytes, KeyRecord& record) {
-  constexpr auto kHasEnd = static_cast<uint8_t>(KeyHeader::kHasEnd);
-  constexpr auto kIsPacked = static_cast<uint8_t>(KeyHeader::kIsPacked);
+  constexpr auto kHasExpiryTime = static_cast<uint8_t>(KeyHeader::kHasExpiryTime);
+  constexpr auto kIsCompressed = static_cast<uint8_t>(KeyHeader::kIsCompressed);
   Reader reader(bytes);
   Item& item = record.item;
   const uint8_t flags = reader.u8();
-  record.has_fixed_header = (flags & KeyHeader::kIsFixed) != 0;
+  record.has_fixed_header = (flags & KeyHeader::kHasFixedHeader) != 0;
   const auto number = [&] { return record.has_fixed_header ? reader.u64() : reader.varint(); };
   item.modified = Revision(number());
   const uint64_t age = number();
   item.created = item.modified - age;
   item.version = number();
-  if ((flags & kHasEnd) != 0) {
+  if ((flags & kHasExpiryTime) != 0) {
     uint64_t micros = reader.u64();
     if ((flags & KeyHeader::kHasWindow) != 0) {
       record.window_bits = static_cast<uint8_t>(micros >> KeyExpiry::kTimeBits);
@@ -307,7 +307,7 @@ struct KeyRecord {
     }
     item.expires = Stamp::from_micros(static_cast<int64_t>(micros));
   }
-  record.is_compressed = (flags & kIsPacked) != 0;
+  record.is_compressed = (flags & kIsCompressed) != 0;
   const uint64_t value_bytes = record.is_compressed ? reader.varint() : 0;
   const bool has_field_ttls = (flags & KeyHeader::kHasFieldTtls) != 0;
   record.field_expiry = has_field_ttls ? reader.stamp() : Stamp::never();
@@ -318,7 +318,7 @@ struct KeyRecord {
   item.count = 0;
   const bool is_valid = reader.ok() && age <= item.modified.value() && item.found() &&
                         item.value_bytes <= limits::kValueBytesMax &&
-                        (!record.has_fixed_header || (flags & kHasEnd) != 0) &&
+                        (!record.has_fixed_header || (flags & kHasExpiryTime) != 0) &&
                         ((flags & KeyHeader::kHasWindow) == 0 || record.window_bits > 0) &&
                         record.window_bits < KeyExpiry::kTimeBits &&
                         (!has_field_ttls || item.type == redis::Type::kHash);
@@ -424,25 +424,25 @@ struct TokenBucket {
 // The stored settings of a keyspace, and whether it was dropped. A keyspace without such a record
 // has not been dropped, and has no quota.
 struct KeyspaceRecord {
-  enum class DropState : uint8_t { kLives = 0, kIsRemoved = 1, kRemoved = 2 };
-  DropState drop_state = DropState::kLives;
+  enum class DropState : uint8_t { kNotDropped = 0, kRemovalInProgress = 1, kRemoved = 2 };
+  DropState drop_state = DropState::kNotDropped;
   uint64_t revision = 0;
   uint64_t keys_max = 0;
   uint64_t bytes_max = 0;
   uint64_t compress_revision = 0;                             // 0 if never configured
   uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
 };
-inline constexpr std::string_view kSpaceName = "quota";
+inline constexpr std::string_view kSettingsRecordName = "quota";
 // The largest fencing token of each lock is stored in a record whose name begins with this byte.
-inline constexpr char kMark = 0;
-inline constexpr uint8_t kSaysCompression = 4;
+inline constexpr char kFenceTag = 0;
+inline constexpr uint8_t kHasCompressionSetting = 4;
 
 [[nodiscard]] inline std::string encode_keyspace_record(const KeyspaceRecord& keyspace_record) {
   std::string bytes;
   Writer writer(bytes);
   const bool has_compression = keyspace_record.compress_revision > 0;
   writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(keyspace_record.drop_state) |
-                                 (has_compression ? kSaysCompression : 0)));
+                                 (has_compression ? kHasCompressionSetting : 0)));
   writer.varint(keyspace_record.revision);
   writer.varint(keyspace_record.keys_max);
   writer.varint(keyspace_record.bytes_max);
@@ -454,19 +454,19 @@ inline constexpr uint8_t kSaysCompression = 4;
 }
 
 [[nodiscard]] inline bool is_fence_watermark(const TableKeyParts& parts) {
-  return parts.kind == RecordKind::kSpace && parts.name.front() == kMark;
+  return parts.kind == RecordKind::kKeyspaceMeta && parts.name.front() == kFenceTag;
 }
 
 [[nodiscard]] inline bool parse_keyspace_record(std::string_view record,
                                                 KeyspaceRecord& keyspace_record) {
   Reader reader(record);
   const uint8_t flags = reader.u8();
-  const uint8_t drop_state = flags & static_cast<uint8_t>(~kSaysCompression);
+  const uint8_t drop_state = flags & static_cast<uint8_t>(~kHasCompressionSetting);
   keyspace_record.drop_state = static_cast<KeyspaceRecord::DropState>(drop_state);
   keyspace_record.revision = reader.varint();
   keyspace_record.keys_max = reader.varint();
   keyspace_record.bytes_max = reader.varint();
-  if ((flags & kSaysCompression) != 0) {
+  if ((flags & kHasCompressionSetting) != 0) {
     keyspace_record.compress_revision = reader.varint();
     keyspace_record.compress_above = reader.varint();
   }

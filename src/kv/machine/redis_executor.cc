@@ -30,7 +30,7 @@ using redis::kPipelineReplyBytes;
 // command below the maximum size of a request.
 constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
-constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
+constexpr size_t kRetainedBufferBytesMax = 2 * kPipelineReplyBytes;
 // A batch of pipelined commands stops early once it has done as much work as copying this many
 // bytes. The remaining commands need a new request, which an overloaded node can reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
@@ -45,7 +45,7 @@ constexpr size_t kTransactionErrorsMax = 10'000;
 
 void reset_buffer(std::string& buffer) {
   buffer.clear();
-  if (buffer.capacity() > kKeptBufferBytes) {
+  if (buffer.capacity() > kRetainedBufferBytesMax) {
     shrink_to_fit(buffer);
   }
 }
@@ -731,8 +731,9 @@ Status RedisStore::check_growth() const {
   const UsageDelta used = has_quota() ? keys_.keyspaces().quota_usage(parent_) : UsageDelta();
   const int64_t bytes = used.bytes - used_before_.bytes;
   const bool starts_with_pop = starts_with_pop_.value_or(false);
-  if (bytes > 0 && (batch_->growth == RedisBatch::GrowthPolicy::kNone ||
-                    (batch_->growth == RedisBatch::GrowthPolicy::kToDrain && !starts_with_pop))) {
+  if (bytes > 0 &&
+      (batch_->growth == RedisBatch::GrowthPolicy::kNone ||
+       (batch_->growth == RedisBatch::GrowthPolicy::kOnlyIfDraining && !starts_with_pop))) {
     const Status error = keys_.keyspaces().fences().shortage_error(nominal_bytes(keys_.table()),
                                                                    kFenceSettingAdvice);
     return Status(Code::kQuotaExceeded, error.message(), error.reason());
@@ -760,10 +761,10 @@ constexpr uint64_t kSamples = 5;
 // How long a request to evict keys (SetEvictionTarget) stays in effect. A node that is still over
 // its memory limit repeats the request well within this time, so eviction stops soon after the last
 // request.
-constexpr Duration kGoalLifetime = Duration::seconds(1);
+constexpr Duration kEvictionTargetTtl = Duration::seconds(1);
 // How much the group's data may still grow during eviction before writers must wait. It is enough
 // for a few full batches of writes.
-constexpr uint64_t kGoalSlackBytes = 4 * limits::kBatchBytesTarget;
+constexpr uint64_t kEvictionSlackBytes = 4 * limits::kBatchBytesTarget;
 constexpr Duration kEvictionRetryPause = Duration::millis(20);
 
 // Draws candidates for eviction from one database.
@@ -958,11 +959,11 @@ Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& 
   if (command.target != SetEvictionTarget::kNoTarget) {
     const uint64_t target =
         std::min(command.target, goal.has_value() ? goal->target : kNominalBytesMax);
-    const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kGoalSlackBytes;
+    const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kEvictionSlackBytes;
     goal = EvictionState::TargetSize{
         .target = target,
         .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
-        .end = Expiration::with_ttl(kGoalLifetime).end(context.at, {})};
+        .end = Expiration::with_ttl(kEvictionTargetTtl).end(context.at, {})};
   }
   rows_.store_goal(goal);
   return AdminResult{};
@@ -1091,7 +1092,8 @@ Stamp RedisExecutor::next_due() const {
 
 ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeats,
                                        uint64_t sweep_items) const {
-  ExpiryDecision step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
+  ExpiryDecision step{.pause =
+                          std::min(rows_.next_pop_expiry(), now + kListenerHeartbeatTimeout) - now};
   AcknowledgePops release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
   if (!release.pop_ids.empty()) {
     kv::encode(Command(std::move(release)), step.command);
@@ -1100,7 +1102,7 @@ ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeat
   for (const auto& [listener, subscribed_node] : rows_.subscribed_nodes()) {
     const Duration silence = heartbeats.silence_of(ServiceId::kKv, std::to_string(listener));
     const Duration left =
-        kListenerSilenceMax - std::min(silence, now - subscribed_node.subscribed_at);
+        kListenerHeartbeatTimeout - std::min(silence, now - subscribed_node.subscribed_at);
     if (left <= Duration()) {
       kv::encode(Command(DropSubscriptions{listener}), step.command);
       return step;

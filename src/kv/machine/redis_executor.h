@@ -216,8 +216,8 @@ class RedisStore final : public redis::Store {
   size_t depth_ = 0;        // nesting depth of begin()
   UsageDelta used_before_;  // usage at the outermost begin(); set only if has_quota()
   // At the memory limit, a script may still be allowed to add data if its first write is a command
-  // like LPOP (RedisBatch::GrowthPolicy::kToDrain). True if the first write since the outermost
-  // begin() was of that kind. Unset until that write.
+  // like LPOP (RedisBatch::GrowthPolicy::kOnlyIfDraining). True if the first write since the
+  // outermost begin() was of that kind. Unset until that write.
   std::optional<bool> starts_with_pop_;
   uint64_t nominal_bytes_before_ = 0;
   uint64_t memory_bytes_before_ = 0;

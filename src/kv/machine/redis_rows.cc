@@ -11,30 +11,30 @@
 namespace quorate::kv {
 namespace {
 
-constexpr char kEvictionGoal[] = {static_cast<char>(RecordKind::kCleanupTask), 'e', 0};
+constexpr char kEvictionTargetKey[] = {static_cast<char>(RecordKind::kCleanupTask), 'e', 0};
 constexpr char kGarbage[] = {static_cast<char>(RecordKind::kCleanupTask), 'g', 0};
 constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'h', 0};
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
-constexpr uint64_t kRowsErasedAtOnce = 16;
+constexpr uint64_t kRowsErasedInlineMax = 16;
 // With fewer rows for each step, the log entry of a sweep would cost more than its work.
 constexpr uint64_t kRowsPerSweepStep = 16;
 // A blocking pop, such as BLPOP, has an id by which it is acknowledged (see UnackedPop). The id is
 // a connection id of this many bytes, followed by the pop's number.
 constexpr size_t kConnectionBytes = 16;
-constexpr size_t kUseSlots = 1 << 20;
+constexpr size_t kAccessTimeSlots = 1 << 20;
 // The parameters of the LFU counter, with Redis's defaults. A new key starts above zero, so that it
 // is not evicted before it can be used again. About a million accesses saturate the counter.
-constexpr uint8_t kCountOfNewKey = 5;
-constexpr uint64_t kCountLogFactor = 10;
+constexpr uint8_t kLfuInitialCount = 5;
+constexpr uint64_t kLfuLogFactor = 10;
 constexpr uint32_t kTicksPerMinute = 15'000;
-constexpr size_t kMetaKindAt = 2 + sizeof(uint32_t);
+constexpr size_t kMetaKindOffset = 2 + sizeof(uint32_t);
 
 bool parse_unacked_pop(std::string_view record, RedisRows::UnackedPop& unacked) {
   Reader reader(record);
   unacked = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
   return reader.ok() && unacked.end != Stamp::never() &&
-         unacked.keyspace.value() <= kBeforeDatabases && unacked.db < redis::kDatabases;
+         unacked.keyspace.value() <= kRealKeyspaceIdMax && unacked.db < redis::kDatabases;
 }
 
 std::string unacked_pop_key(std::string_view pop_id) {
@@ -42,13 +42,13 @@ std::string unacked_pop_key(std::string_view pop_id) {
 }
 
 bool is_meta_row(std::string_view key, redis::MetaRowKind meta_rows) {
-  return key.size() > kMetaKindAt && key[0] == redis::kRowMark && key[1] == 0 &&
-         key[kMetaKindAt] == static_cast<char>(meta_rows);
+  return key.size() > kMetaKindOffset && key[0] == redis::kRowKeyPrefix && key[1] == 0 &&
+         key[kMetaKindOffset] == static_cast<char>(meta_rows);
 }
 
 // No in-memory data is derived from the elements of collections.
 bool is_element_row(std::string_view key) {
-  return key.size() > 1 && key[0] == redis::kRowMark && key[1] != 0;
+  return key.size() > 1 && key[0] == redis::kRowKeyPrefix && key[1] != 0;
 }
 
 bool is_subscription(std::string_view table_key) {
@@ -100,10 +100,10 @@ void RedisRows::note_erased(std::string_view key, std::string_view record) {
 bool RedisRows::update_derived_state(std::string_view key, std::string_view record, int64_t sign) {
   if (key.starts_with(kGarbage)) {
     garbage_count_ += static_cast<uint64_t>(sign);
-    return key.size() > 4 && key[2] == redis::kRowMark;
+    return key.size() > 4 && key[2] == redis::kRowKeyPrefix;
   }
-  if (key.front() != redis::kRowMark) {
-    if (key == kEvictionGoal) {
+  if (key.front() != redis::kRowKeyPrefix) {
+    if (key == kEvictionTargetKey) {
       Reader reader(record);
       const EvictionState::TargetSize goal{reader.varint(), reader.varint(), reader.stamp()};
       eviction_.set_goal(sign > 0 ? std::optional(goal) : std::nullopt);
@@ -119,7 +119,7 @@ bool RedisRows::update_derived_state(std::string_view key, std::string_view reco
       unacked_pops_.remove(unacked.end, key);
     }
   } else if (is_subscription(key)) {
-    if (key.size() < kMetaKindAt + sizeof(uint64_t)) {
+    if (key.size() < kMetaKindOffset + sizeof(uint64_t)) {
       return false;
     }
     const auto listener = subscribed_nodes_.try_emplace(redis::listener_of(key)).first;
@@ -134,7 +134,7 @@ bool RedisRows::update_derived_state(std::string_view key, std::string_view reco
       }
     }
   } else if (is_meta_row(key, redis::MetaRowKind::kSettings) &&
-             key.substr(kMetaKindAt + 1) == redis::kPolicySetting && record != "noeviction") {
+             key.substr(kMetaKindOffset + 1) == redis::kPolicySetting && record != "noeviction") {
     const KeyspaceId keyspace(
         static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
     if (sign > 0) {
@@ -157,7 +157,7 @@ void RedisRows::clear() {
 
 void RedisRows::drop(const redis::CollectionHeader& collection_header) {
   if (collection_header.id != 0) {
-    drop_prefix(redis::rows_prefix(collection_header.id), kRowsErasedAtOnce);
+    drop_prefix(redis::rows_prefix(collection_header.id), kRowsErasedInlineMax);
   }
 }
 
@@ -286,14 +286,14 @@ void RedisRows::check_invariants() const {
       const bool is_new = owned.emplace(at.key().substr(2)).second;
       ASSERT(is_new, "the elements of a live key are marked for deletion");
       ++garbage;
-    } else if (kind == RecordKind::kCleanupTask && at.key() != kEvictionGoal) {
+    } else if (kind == RecordKind::kCleanupTask && at.key() != kEvictionTargetKey) {
       ++unacked_pops;
     }
   }
   ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
          "found collection elements that belong to no key");
   ASSERT(garbage == garbage_count_ && unacked_pops == unacked_pops_.size());
-  ASSERT(eviction_.goal().has_value() == table_.find(kEvictionGoal).has_value());
+  ASSERT(eviction_.goal().has_value() == table_.find(kEvictionTargetKey).has_value());
 }
 
 // ---- eviction -----------------------------------------------------------------------------------
@@ -305,29 +305,29 @@ void RedisRows::store_goal(const std::optional<EvictionState::TargetSize>& goal)
     writer.varint(goal->target);
     writer.varint(goal->ceiling);
     writer.stamp(goal->end);
-    put(kEvictionGoal, record);
+    put(kEvictionTargetKey, record);
   } else if (eviction_.goal().has_value()) {
-    erase(kEvictionGoal);
+    erase(kEvictionTargetKey);
   }
 }
 
 void EvictionState::add_policy(KeyspaceId keyspace, std::string_view policy) {
   policies_.emplace(keyspace, policy);
   ++policy_changes_;
-  used_at_.resize(kUseSlots);
+  used_at_.resize(kAccessTimeSlots);
   if (policy.ends_with("lfu")) {
-    counts_.resize(kUseSlots);
+    counts_.resize(kAccessTimeSlots);
   }
 }
 
 void EvictionState::update_slot(size_t slot, Stamp now) const {
   if (!counts_.empty()) {
     uint8_t count = decayed_count(slot, now);
-    if (count < kCountOfNewKey) {
-      count = kCountOfNewKey;
+    if (count < kLfuInitialCount) {
+      count = kLfuInitialCount;
     } else if (count < UINT8_MAX &&
                mix64(++random_state_) %
-                       ((uint64_t{count} - kCountOfNewKey) * kCountLogFactor + 1) ==
+                       ((uint64_t{count} - kLfuInitialCount) * kLfuLogFactor + 1) ==
                    0) {
       ++count;
     }

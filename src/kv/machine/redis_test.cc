@@ -188,7 +188,7 @@ TEST_F(KvRedis, the_subscriptions_of_an_unresponsive_node_expire) {
   harness_("_subscribe 8 p n* 1");
   EXPECT_EQ(harness_("publish news hello"), ":3");
   EXPECT_EQ(restored_digest(), state().digest());
-  harness_.now = harness_.now + kListenerSilenceMax;
+  harness_.now = harness_.now + kListenerHeartbeatTimeout;
   EXPECT_EQ(tidy(), 2u);
   const uint64_t digest = state().digest();
   EXPECT_EQ(harness_("publish news hello"), ":0");
@@ -360,11 +360,11 @@ TEST_F(KvRedis, while_memory_is_short_a_script_may_add_data_only_to_drain_a_queu
   using GrowthPolicy = kv::RedisBatch::GrowthPolicy;
   const std::string add = " redis.call('rpush', 'events', 'a long event') return 1";
   const std::tuple<GrowthPolicy, std::string, bool> cases[] = {
-      {GrowthPolicy::kToDrain, "redis.call('llen', 'waiting')", false},
-      {GrowthPolicy::kToDrain, "redis.call('lpop', 'waiting')", true},
-      {GrowthPolicy::kToDrain, "redis.call('rpoplpush', 'waiting', 'active')", true},
-      {GrowthPolicy::kToDrain, "#!lua\nredis.call('lpop', 'waiting')", false},
-      {GrowthPolicy::kToDrain, "#!lua flags=allow-oom\n", true},
+      {GrowthPolicy::kOnlyIfDraining, "redis.call('llen', 'waiting')", false},
+      {GrowthPolicy::kOnlyIfDraining, "redis.call('lpop', 'waiting')", true},
+      {GrowthPolicy::kOnlyIfDraining, "redis.call('rpoplpush', 'waiting', 'active')", true},
+      {GrowthPolicy::kOnlyIfDraining, "#!lua\nredis.call('lpop', 'waiting')", false},
+      {GrowthPolicy::kOnlyIfDraining, "#!lua flags=allow-oom\n", true},
       {GrowthPolicy::kNone, "redis.call('lpop', 'waiting')", false}};
   push("waiting", 10, "j");
   for (const auto& [growth, script, is_allowed] : cases) {

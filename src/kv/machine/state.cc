@@ -27,7 +27,7 @@ uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
 }  // namespace
 
 State::State(const Options& options)
-    : table_(redis::kRowMark),
+    : table_(redis::kRowKeyPrefix),
       sequencer_(options.history_bytes_max),
       redis_(std::make_unique<RedisExecutor>(
           keys_, sequencer_, rows_, undo_,
@@ -161,7 +161,7 @@ bool State::has_subject(std::string_view subject) const {
 // ---- scheduling of background work --------------------------------------------------------------
 
 Stamp State::next_due() const {
-  constexpr Stamp kLatest = Stamp::from_micros(INT64_MAX / 1'000);
+  constexpr Stamp kDeadlineMax = Stamp::from_micros(INT64_MAX / 1'000);
   Stamp next;
   if (!keyspace_commands_.has_work()) {
     next = std::min(keys_.next_expiry(), redis_->next_due());
@@ -169,7 +169,7 @@ Stamp State::next_due() const {
   if (next == Stamp::never()) {
     return next;
   }
-  return std::min(next, kLatest);
+  return std::min(next, kDeadlineMax);
 }
 
 // Chooses the next background command. Removing expired keys normally comes first, because only
@@ -206,7 +206,7 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const
 std::string State::due_command(Stamp now) const {
   class NoHeartbeats final : public HeartbeatView {
     [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override {
-      return kListenerSilenceMax;
+      return kListenerHeartbeatTimeout;
     }
   };
   std::string bytes = due_step(now, NoHeartbeats()).command;

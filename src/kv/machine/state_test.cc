@@ -107,7 +107,7 @@ class KvScript final : public testing::TranscriptInterpreter {
   }
   static Expiration lifetime_of(const Line& line, Expiration otherwise) {
     if (line.has("ttl")) {
-      return {Expiration::Kind::kFor, testing::parse_duration_micros(line.option("ttl"))};
+      return {Expiration::Kind::kRelativeTtl, testing::parse_duration_micros(line.option("ttl"))};
     }
     if (line.has("until")) {
       return {Expiration::Kind::kUntil, testing::parse_duration_micros(line.option("until"))};
@@ -157,8 +157,8 @@ class KvScript final : public testing::TranscriptInterpreter {
     if (line.verb == "touch" || line.verb == "persist") {
       static const std::map<std::string, Touch::TtlCondition> kWhens = {
           {"", Touch::TtlCondition::kAlways},
-          {"forever", Touch::TtlCondition::kIfForever},
-          {"ending", Touch::TtlCondition::kIfEnding},
+          {"forever", Touch::TtlCondition::kIfNoTtl},
+          {"ending", Touch::TtlCondition::kIfHasTtl},
           {"later", Touch::TtlCondition::kIfLater},
           {"sooner", Touch::TtlCondition::kIfSooner}};
       return Touch{keyspace, line.arg(0), lifetime_of(line, {}), kWhens.at(line.option("if", ""))};

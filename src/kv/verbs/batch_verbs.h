@@ -123,13 +123,13 @@ struct DeleteRange {
 };
 
 struct Compare {
-  // The property of the key that is compared. kEnds is its expiry time (see Item::ends()).
+  // The property of the key that is compared. kExpiryTime is its expiry time (see Item::ends()).
   enum class Property : uint8_t {
     kVersion = 0,
     kCreated = 1,
     kModified = 2,
     kValue = 3,
-    kEnds = 4
+    kExpiryTime = 4
   };
   enum class Relation : uint8_t { kEqual = 0, kNotEqual = 1, kLess = 2, kGreater = 3 };
   std::string_view key = {};
@@ -183,7 +183,7 @@ struct Txn {
   bool operator==(const Txn&) const = default;
 };
 
-inline constexpr Rule kNotDefault = {.min = 1, .max = kBeforeDatabases};
+inline constexpr Rule kNotDefault = {.min = 1, .max = kRealKeyspaceIdMax};
 inline constexpr Rule kSettingsRevision = {.min = 1};
 
 // Sends a group the settings of a keyspace. The limits are this group's share of the quota.

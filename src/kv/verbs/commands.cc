@@ -116,7 +116,7 @@ Answer decode_answer(std::string_view bytes) { return read_answer<Answer>(bytes)
 // ---- limits -------------------------------------------------------------------------------------
 
 FieldError Expiration::expiry_error() const {
-  if (kind_ == Kind::kFor) {
+  if (kind_ == Kind::kRelativeTtl) {
     if (micros_ <= 0 || micros_ > limits::kTtlMillisMax * 1'000) {
       return invalid("a TTL must be positive and at most a hundred years");
     }
@@ -217,7 +217,7 @@ Stamp Expiration::end(Stamp at, Stamp current) const {
     case Kind::kForever: return Stamp::never();
     case Kind::kKeep: return current;
     case Kind::kUntil: return Stamp::from_micros(micros_);
-    case Kind::kFor: break;
+    case Kind::kRelativeTtl: break;
   }
   const int64_t max = Stamp::never().micros() - 1 - micros_;
   return Stamp::from_micros(std::min(at.micros(), max) + micros_);

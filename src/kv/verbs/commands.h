@@ -32,7 +32,7 @@ namespace quorate::kv {
 // This lock domain is reserved for those tokens. A write may use this domain only together with
 // WriteOptions::routing (api.h). Only the cache service sets that field, so clients cannot forge
 // such a token.
-inline constexpr DomainId kCacheFences{UINT32_MAX};
+inline constexpr DomainId kCacheFenceDomain{UINT32_MAX};
 
 // The advice in an error about fences that fill the memory.
 inline constexpr std::string_view kFenceSettingAdvice = "CONFIG SET fence-lifetime";

@@ -16,14 +16,14 @@ namespace quorate::kv {
 // Specifies when a written key expires. A TTL counts from the timestamp of the write command.
 class Expiration {
  public:
-  enum class Kind : uint8_t { kForever = 0, kKeep = 1, kFor = 2, kUntil = 3 };
+  enum class Kind : uint8_t { kForever = 0, kKeep = 1, kRelativeTtl = 2, kUntil = 3 };
   static constexpr int64_t kUntilMicrosMax = redis::kExpiryMillisMax * 1'000;
 
   constexpr Expiration() = default;
   // Keeps the key's current expiry time, like KEEPTTL in Redis. A new key gets no TTL.
   [[nodiscard]] static constexpr Expiration keep_ttl() { return {Kind::kKeep, 0}; }
   [[nodiscard]] static constexpr Expiration with_ttl(Duration ttl) {
-    return {Kind::kFor, ttl.micros()};
+    return {Kind::kRelativeTtl, ttl.micros()};
   }
   [[nodiscard]] static constexpr Expiration until(Stamp end) {
     return {Kind::kUntil, end.micros()};
@@ -37,12 +37,12 @@ class Expiration {
   [[nodiscard]] Stamp end(Stamp at, Stamp current) const;
   static void fields(auto& self, auto& io) {
     io("kind", self.kind_);
-    if (self.kind_ >= Kind::kFor) {
+    if (self.kind_ >= Kind::kRelativeTtl) {
       io("micros", self.micros_);
     }
   }
   [[nodiscard]] FieldError error() const {
-    if (kind_ < Kind::kFor) {
+    if (kind_ < Kind::kRelativeTtl) {
       return FieldError();
     }
     return expiry_error();

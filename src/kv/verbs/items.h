@@ -75,8 +75,8 @@ struct Change {
     kPut = 0,
     kDelete = 1,
     kExpire = 2,
-    kTouch = 3,   // the expiry time changed
-    kSettle = 4,  // keyspace settings changed; `version` is their revision
+    kTouch = 3,            // the expiry time changed
+    kSettingsChanged = 4,  // keyspace settings changed; `version` is their revision
     kDrop = 5,
     // An index was created. `key` is its name, `value` its path, and `version` is 1 if it is
     // unique.

@@ -355,8 +355,8 @@ JsonScalar parse_scalar(std::string_view json) {
 }
 
 std::string unescape(std::string_view text) {
-  constexpr std::string_view kLetters = "\"\\/bfnrt";
-  constexpr std::string_view kMeant = "\"\\/\b\f\n\r\t";
+  constexpr std::string_view kEscapeLetters = "\"\\/bfnrt";
+  constexpr std::string_view kUnescapedChars = "\"\\/\b\f\n\r\t";
   std::string out;
   out.reserve(text.size());
   for (size_t at = 0; at < text.size();) {
@@ -365,10 +365,10 @@ std::string unescape(std::string_view text) {
     } else if (text[at + 1] == 'u') {
       at = append_escaped(text, at, out);
     } else {
-      const size_t letter = kLetters.find(text[at + 1]);
+      const size_t letter = kEscapeLetters.find(text[at + 1]);
       ASSERT(letter != std::string_view::npos,
              "the JSON parser accepted an invalid escape sequence");
-      out.push_back(kMeant[letter]);
+      out.push_back(kUnescapedChars[letter]);
       at += 2;
     }
   }

@@ -85,8 +85,8 @@ struct Touch {
                                  .http = "POST /v1/kv/{key...}/touch"};
   enum class TtlCondition : uint8_t {
     kAlways = 0,
-    kIfForever = 1,
-    kIfEnding = 2,
+    kIfNoTtl = 1,
+    kIfHasTtl = 2,
     kIfLater = 3,
     kIfSooner = 4,
   };

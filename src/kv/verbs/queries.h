@@ -24,34 +24,34 @@
 namespace quorate::kv {
 
 // Each keyspace has 16 databases, as in Redis. Database 0 is the keyspace itself. Databases 1 to 15
-// are stored like separate keyspaces, with consecutive ids above kBeforeDatabases (the largest id
+// are stored like separate keyspaces, with consecutive ids above kRealKeyspaceIdMax (the largest id
 // of a real keyspace). They live in the same Raft groups as their parent keyspace, and share its
 // rights, settings, scripts and channels. base/caller.cc has a copy of this numbering.
 inline constexpr uint32_t kExtraDatabases = redis::kDatabases - 1;
-inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatabases;
+inline constexpr uint32_t kRealKeyspaceIdMax = limits::kKeyspacesMax - kExtraDatabases;
 [[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::DbIndex db) {
   if (db == 0) {
     return parent;
   }
-  return KeyspaceId(kBeforeDatabases + parent.value() * kExtraDatabases + db);
+  return KeyspaceId(kRealKeyspaceIdMax + parent.value() * kExtraDatabases + db);
 }
 [[nodiscard]] constexpr redis::DbIndex db_of(KeyspaceId keyspace) {
   return static_cast<redis::DbIndex>(
-      keyspace.value() <= kBeforeDatabases
+      keyspace.value() <= kRealKeyspaceIdMax
           ? 0
-          : (keyspace.value() - kBeforeDatabases - 1) % kExtraDatabases + 1);
+          : (keyspace.value() - kRealKeyspaceIdMax - 1) % kExtraDatabases + 1);
 }
 [[nodiscard]] constexpr KeyspaceId parent_keyspace(KeyspaceId keyspace) {
-  if (keyspace.value() <= kBeforeDatabases) {
+  if (keyspace.value() <= kRealKeyspaceIdMax) {
     return keyspace;
   }
-  return KeyspaceId((keyspace.value() - kBeforeDatabases - 1) / kExtraDatabases);
+  return KeyspaceId((keyspace.value() - kRealKeyspaceIdMax - 1) / kExtraDatabases);
 }
 inline constexpr uint32_t kDatabaseIdMax =
-    keyspace_of(KeyspaceId(kBeforeDatabases), kExtraDatabases).value();
+    keyspace_of(KeyspaceId(kRealKeyspaceIdMax), kExtraDatabases).value();
 
 inline constexpr Rule kInKeyspace = {.max = kDatabaseIdMax, .resource = ResourceRole::kScope};
-inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
+inline constexpr Rule kParentKeyspace = {.max = kRealKeyspaceIdMax};
 inline constexpr Rule kKeyName = {
     .min = 1,
     .max = limits::kKeyBytesMax,

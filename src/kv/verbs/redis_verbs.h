@@ -40,7 +40,8 @@ struct RedisBatch {
   enum class GrowthPolicy : uint8_t {
     kAny = 0,
     kNone = 1,
-    kToDrain = 2,  // only if its first write is allowed while memory is short; see redis::Store
+    kOnlyIfDraining =
+        2,  // only if its first write is allowed while memory is short; see redis::Store
   };
   struct WatchedKey {
     redis::DbIndex db = 0;
@@ -166,14 +167,14 @@ struct SweepDeleted {
 
 // Removes the Pub/Sub subscriptions of a node process (a listener, see redis/messages.h). The
 // leader proposes it when that process has sent no RenewSubscriptions heartbeat for
-// kListenerSilenceMax.
+// kListenerHeartbeatTimeout.
 struct DropSubscriptions {
   using Answer = AdminResult;
   uint64_t listener = 0;
   static void fields(auto& self, auto& io) { io("listener", self.listener); }
   bool operator==(const DropSubscriptions&) const = default;
 };
-inline constexpr Duration kListenerSilenceMax = Duration::seconds(10);
+inline constexpr Duration kListenerHeartbeatTimeout = Duration::seconds(10);
 
 // The heartbeat by which a node process keeps its Pub/Sub subscriptions alive. The answer's `steps`
 // is the number of subscriptions that the group has for that process.

@@ -39,8 +39,8 @@ void HomeCallQueue::submit(HomeCall call) {
   ++count_;
   Queue finished;
   // A long queue is left to the next tick, or a batch of writes would scan it once for each write.
-  constexpr size_t kScannedAtOnceMax = 16;
-  if (begin(id, group, finished) && group.queue.size() <= kScannedAtOnceMax) {
+  constexpr size_t kInlineScanLengthMax = 16;
+  if (begin(id, group, finished) && group.queue.size() <= kInlineScanLengthMax) {
     while (serve_ready_calls(id, group, finished)) {
     }
   }

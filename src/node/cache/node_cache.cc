@@ -16,7 +16,7 @@ namespace {
 
 // Before it grants cache leases, a leader records their length in the log; see
 // propose_lease_duration(). That command may be lost, so it is proposed again after this time.
-constexpr Duration kMarkTimeout = Duration::seconds(1);
+constexpr Duration kLeaseProposalTimeout = Duration::seconds(1);
 
 constexpr auto kLogged = coherence::CacheHome::ValueKind::kLogged;
 
@@ -189,7 +189,8 @@ bool GroupCacheGate::is_cacheable(Instant now) {
 }
 
 void GroupCacheGate::propose_lease_duration(Instant now) {
-  if (now - term_.lease_proposed_at < kMarkTimeout && term_.lease_proposed_at != Instant()) {
+  if (now - term_.lease_proposed_at < kLeaseProposalTimeout &&
+      term_.lease_proposed_at != Instant()) {
     return;
   }
   term_.lease_proposed_at = now;
@@ -199,7 +200,7 @@ void GroupCacheGate::propose_lease_duration(Instant now) {
   command.service = coherence::State::kService;
   command.body = lease_command;
   const auto ignore = [](const Status&, std::string_view, const state::AnswerOrigin&) {};
-  group_.write_path().add(command, ignore, now + kMarkTimeout);
+  group_.write_path().add(command, ignore, now + kLeaseProposalTimeout);
 }
 
 void GroupCacheGate::write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) {

@@ -14,11 +14,11 @@ namespace {
 // A group may postpone applying committed entries, so that it can replicate new entries first. This
 // is the longest delay, in iterations of the event loop. A follower needs one iteration to write
 // new entries and another to acknowledge them.
-constexpr int kSettleWaitsMax = 2;
+constexpr int kApplyDeferralsMax = 2;
 
 // An active group gets a tick at least this often, even if Raft needs none, because ticks also time
 // out proposals and detect clock changes.
-constexpr Duration kTickEvery = Duration::millis(50);
+constexpr Duration kTickIntervalMax = Duration::millis(50);
 
 // A fixed cost in bytes that is added to each entry's size when it is counted against
 // Options::apply_step_bytes. It limits how many tiny entries are applied at once.
@@ -26,7 +26,7 @@ constexpr size_t kEntryCost = 512;
 
 // Only this much of a payload is prefetched. For a longer payload, the cache miss matters little
 // compared with the work of applying it.
-constexpr size_t kPayloadAheadBytes = 128;
+constexpr size_t kPayloadPrefetchBytes = 128;
 
 // Returns the command at this position of the entry's batch, or an empty command if there is none.
 state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
@@ -264,9 +264,9 @@ Instant Group::next_tick(Instant now) const {
   }
   // The interval is counted from the last tick and not from now. This function is called after each
   // piece of work, so steady traffic would otherwise postpone the tick for ever.
-  const Instant next = std::min(raft().deadline(), ticked_at_ + kTickEvery);
+  const Instant next = std::min(raft().deadline(), ticked_at_ + kTickIntervalMax);
   if (is_leader()) {
-    return std::min(next, expiry_.next_check(now, kTickEvery));
+    return std::min(next, expiry_.next_check(now, kTickIntervalMax));
   }
   return next;
 }
@@ -386,7 +386,7 @@ bool Group::apply_committed(Instant now) {
 }
 
 bool Group::try_defer_apply() {
-  if (applied() >= log_.commit() || apply_deferrals_ >= kSettleWaitsMax) {
+  if (applied() >= log_.commit() || apply_deferrals_ >= kApplyDeferralsMax) {
     return false;
   }
   ++apply_deferrals_;
@@ -444,21 +444,22 @@ void Group::prefetch(int step) {
     return raft().prefetch();
   }
   // Each step follows the pointers that the previous step has brought into the CPU cache. So step
-  // kFetchToApply only prefetches the next entry to apply, and later steps read its payload.
+  // kFirstApplyPrefetchStep only prefetches the next entry to apply, and later steps read its
+  // payload.
   const raft::Entry* const entry = raft().entry_at(applied().next());
   std::string_view payload;
-  if (step == kFetchToApply) {
+  if (step == kFirstApplyPrefetchStep) {
     state::prefetch_address(entry);
   } else if (entry != nullptr) {
     payload = entry->payload.view();
   }
-  if (step == kFetchToApply + 1) {
-    state::prefetch_address(payload.data(), std::min(payload.size(), kPayloadAheadBytes));
+  if (step == kFirstApplyPrefetchStep + 1) {
+    state::prefetch_address(payload.data(), std::min(payload.size(), kPayloadPrefetchBytes));
   }
   if (state_.has_paused_command()) {
     prefetch_hint_ = 0;
   } else {
-    prefetch_hint_ = machine().prefetch(step - kFetchToApply, payload, prefetch_hint_);
+    prefetch_hint_ = machine().prefetch(step - kFirstApplyPrefetchStep, payload, prefetch_hint_);
   }
 }
 
@@ -735,7 +736,7 @@ void Group::check_divergence() {
   }
   switch (divergence_check_.compare(machine().digest())) {
     case DivergenceCheck::Verdict::kEqual: break;
-    case DivergenceCheck::Verdict::kOtherHistory: delegate_.on_diverged(*this); break;
+    case DivergenceCheck::Verdict::kDifferentHistory: delegate_.on_diverged(*this); break;
     case DivergenceCheck::Verdict::kMismatch: ++context_.counters.checksum_mismatches; break;
   }
 }
@@ -785,7 +786,7 @@ DivergenceCheck::Verdict DivergenceCheck::compare(uint64_t digest) {
     has_matched_ = true;
     return Verdict::kEqual;
   }
-  return has_matched_ ? Verdict::kMismatch : Verdict::kOtherHistory;
+  return has_matched_ ? Verdict::kMismatch : Verdict::kDifferentHistory;
 }
 
 }  // namespace quorate::node

@@ -95,7 +95,7 @@ struct StateDigest {
 
 class DivergenceCheck {
  public:
-  enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
+  enum class Verdict : uint8_t { kEqual, kDifferentHistory, kMismatch };
 
   // `recovered_commit` is the commit index that the replica found on disk at startup. The log of
   // any later leader must be at least that long; expect() uses this to detect lost entries.
@@ -107,7 +107,7 @@ class DivergenceCheck {
   [[nodiscard]] bool is_due(Index applied);
   // Makes the leader send its digest a few more times even if the state is unchanged, because a
   // follower may have restarted.
-  void request_resend() { resends_left_ = kRepeats; }
+  void request_resend() { resends_left_ = kDigestResends; }
 
   // ---- follower ---------------------------------------------------------------------------------
   // Saves the leader's digest, to be compared when this replica has applied the same index. Returns
@@ -120,11 +120,11 @@ class DivergenceCheck {
   [[nodiscard]] Verdict compare(uint64_t digest);
 
  private:
-  static constexpr int kRepeats = 5;
+  static constexpr int kDigestResends = 5;
 
   const Index recovered_commit_;
   Index notified_index_;
-  int resends_left_ = kRepeats;
+  int resends_left_ = kDigestResends;
   StateDigest expected_;  // `applied` is zero if no mark is pending
   bool has_matched_ = false;
 };
@@ -232,8 +232,9 @@ class Group final : public Tickable,
   // fetch_ahead() prefetches the memory that process_pending() and apply_committed() will use. That
   // memory is reached through chains of pointers, and a pointer must be fetched before its target
   // can be. So the function is called with the steps 0 to 6, with other work in between.
-  static constexpr int kFetchSteps = 7;
-  static constexpr int kFetchToApply = 2;  // the first step that prefetches for apply_committed()
+  static constexpr int kPrefetchSteps = 7;
+  static constexpr int kFirstApplyPrefetchStep =
+      2;  // the first step that prefetches for apply_committed()
   void prefetch(int step);
   bool is_held = false;  // set by TurnScheduler while the group's proposals are held back
 
@@ -312,21 +313,22 @@ class Group final : public Tickable,
 // ---- prefetching ------------------------------------------------------------------------------
 
 // With fewer groups than this, all of them stay in the CPU caches, so prefetching gains nothing.
-inline constexpr size_t kWorthFetching = 32;
+inline constexpr size_t kPrefetchGroupsMin = 32;
 
 // Called while group `i` of `count` is processed, to prefetch the groups a few positions ahead.
 // `at(n)` must return the n-th group, or null.
 template <class At>
 void prefetch_for_work(size_t count, size_t i, const At& at) {
-  constexpr size_t kNear = 3;
-  constexpr size_t kFar = 6;
-  if (count < kWorthFetching) {
+  constexpr size_t kNearPrefetchGap = 3;
+  constexpr size_t kFarPrefetchGap = 6;
+  if (count < kPrefetchGroupsMin) {
     return;
   }
-  if (Group* const far_group = i + kFar < count ? at(i + kFar) : nullptr; far_group != nullptr) {
+  if (Group* const far_group = i + kFarPrefetchGap < count ? at(i + kFarPrefetchGap) : nullptr;
+      far_group != nullptr) {
     far_group->prefetch(0);
   }
-  if (Group* const near_group = i + kNear < count ? at(i + kNear) : nullptr;
+  if (Group* const near_group = i + kNearPrefetchGap < count ? at(i + kNearPrefetchGap) : nullptr;
       near_group != nullptr) {
     near_group->prefetch(1);
   }

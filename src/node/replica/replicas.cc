@@ -26,26 +26,26 @@ constexpr size_t kGroupBytesMin = 256 * 1024;
 // The head start of a new group's intended leader, in points of election priority. It makes the
 // other replicas wait longer before they campaign. The intended leader then has time for a second
 // attempt, which it may need if not all nodes are up yet.
-constexpr int kHeadStart = 4;
+constexpr int kLeaderPriorityBoost = 4;
 
-constexpr Duration kMarksEvery = Duration::seconds(1);
+constexpr Duration kDigestInterval = Duration::seconds(1);
 
 // A node gives up its leaderships if its flushes stay kSlowDiskFactor times slower than a peer's
-// for the duration kSlowDiskLasts. The wait lets the peers report their own latency, so that no
-// leader moves if all disks become slow together.
+// for the duration kSlowDiskTransferDelay. The wait lets the peers report their own latency, so
+// that no leader moves if all disks become slow together.
 constexpr int64_t kSlowDiskFactor = 4;
-constexpr Duration kSlowDiskLasts = Duration::seconds(1);
+constexpr Duration kSlowDiskTransferDelay = Duration::seconds(1);
 // The same wait for a node that reaches fewer nodes than a peer does. In a large cluster, it takes
 // some seconds until all nodes have noticed a crash and reported it.
-constexpr Duration kBrokenLinkLasts = Duration::seconds(5);
+constexpr Duration kBrokenLinkTransferDelay = Duration::seconds(5);
 
 // After this node's replica has halted, the other replicas get this many election timeouts to elect
 // a leader. If they elect none, the whole group is reported as halted.
-constexpr int kTakeOverTimeouts = 4;
+constexpr int kFailoverElectionTimeouts = 4;
 
 // A replica that has diverged from its leader is replaced by an empty replica. The node's status
 // reports this for at least this long, so that a polling client notices the data loss.
-constexpr Duration kReplacedShown = Duration::seconds(10);
+constexpr Duration kReplacementReportTime = Duration::seconds(10);
 
 }  // namespace
 
@@ -213,7 +213,7 @@ void Replicas::create_initial_group(GroupId id, const std::vector<NodeId>& voter
   restored.configs = {first};
   restored.is_newly_created = true;
   if (leader != context_.options.id) {
-    restored.highest_priority = context_.options.raft.priority + kHeadStart;
+    restored.highest_priority = context_.options.raft.priority + kLeaderPriorityBoost;
   }
   Group& group = add(id, {std::move(restored), new_machine(id), Stamp()});
   deps_.scheduler.mark_dirty(group);
@@ -311,7 +311,8 @@ Status Replicas::check_not_halted(GroupId id) const {
   }
   const Instant since = std::max(leaderless->second, find(id)->crash_guard().halted_at());
   if (since == Instant::never() ||
-      context_.now - since < context_.options.raft.election_timeout_max * kTakeOverTimeouts) {
+      context_.now - since <
+          context_.options.raft.election_timeout_max * kFailoverElectionTimeouts) {
     return Status::success();
   }
   return Status(Code::kInternal,
@@ -324,7 +325,8 @@ std::vector<GroupId> Replicas::replaced() const {
   std::vector<GroupId> recent;
   for (const auto& [id, when] : replaced_) {
     const Group* const group = find(id);
-    if (group == nullptr || group->raft().is_suspect() || context_.now - when < kReplacedShown) {
+    if (group == nullptr || group->raft().is_suspect() ||
+        context_.now - when < kReplacementReportTime) {
       recent.push_back(id);
     }
   }
@@ -349,8 +351,8 @@ void Replicas::send_state_digests() {
   if (context_.now < next_digest_at_) {
     return;
   }
-  next_digest_at_ = context_.now + kMarksEvery;
-  const auto round = static_cast<size_t>(context_.now.nanos() / kMarksEvery.nanos());
+  next_digest_at_ = context_.now + kDigestInterval;
+  const auto round = static_cast<size_t>(context_.now.nanos() / kDigestInterval.nanos());
   for (ReplicaSlot& slot : slots_) {
     std::optional<StateDigest> digest;
     if (slot.group != nullptr) {
@@ -498,8 +500,8 @@ void Replicas::transfer_to_better_leaders() {
     return;
   }
   const bool is_slow = std::ranges::any_of(deps_.peers.all(), is_faster);
-  transfer_at_ =
-      std::min(transfer_at_, context_.now + (is_slow ? kSlowDiskLasts : kBrokenLinkLasts));
+  transfer_at_ = std::min(
+      transfer_at_, context_.now + (is_slow ? kSlowDiskTransferDelay : kBrokenLinkTransferDelay));
   if (context_.now < transfer_at_) {
     return;
   }
@@ -561,7 +563,7 @@ namespace {
 
 // By creating this file in the data directory, the operator accepts the loss of damaged entries
 // that no other node has. The next start drops them and removes the file.
-constexpr const char* kLossAccepted = "accept-loss";
+constexpr const char* kAcceptLossFileName = "accept-loss";
 
 // Returns the term of the entry at `index`, which must be in the log or be its compaction point.
 Term term_at(const wal::RecoveredGroup& log, Index index) {
@@ -651,7 +653,7 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
 }
 
 // Replaces each damaged entry with an empty entry, in the groups where this node is the only voter.
-// The operator requests this by creating the file kLossAccepted. Returns the affected groups.
+// The operator requests this by creating the file kAcceptLossFileName. Returns the affected groups.
 std::vector<GroupId> accept_data_loss(std::span<wal::RecoveredGroup> groups, Storage& storage,
                                       const Options& options) {
   wal::Wal& wal = storage.wal();
@@ -797,7 +799,7 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
         "a part of the log is damaged, and no other node has it. These groups are unavailable: " +
         damaged_group_list +
         ". Restore a backup; or, to continue without that part, create an empty file \"" +
-        kLossAccepted +
+        kAcceptLossFileName +
         "\" in the data directory and restart the "
         "node");
   }
@@ -961,13 +963,13 @@ Status recover(const Environment& environment, const RecoveryDependencies& parts
   Result<wal::Wal::OpenResult> opened = storage.open_log(environment.clock, wal_options);
   RETURN_IF_ERROR(opened);
   parts.replicas.reserve_slots(storage.identity().groups);
-  if (environment.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
+  if (environment.disk.open(kAcceptLossFileName, env::OpenMode::kRead).ok()) {
     const std::vector<GroupId> accepted_groups =
         accept_data_loss(opened->groups, storage, parts.context.options);
     // A replica with a damaged log must not vote. The operator has accepted the loss, so lift that
     // bar.
     RETURN_IF_ERROR(storage.set_suspects(accepted_groups, false));
-    RETURN_IF_ERROR(environment.disk.remove(kLossAccepted));
+    RETURN_IF_ERROR(environment.disk.remove(kAcceptLossFileName));
   }
   RETURN_IF_ERROR(ReplicaLoader(environment.disk, parts).load_groups(std::move(opened->groups)));
   if (!storage.identity().established) {

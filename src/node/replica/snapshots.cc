@@ -20,12 +20,13 @@ constexpr int kRestoreAttempts = 3;
 // instead. A peer that has the entry sends it within a few round trips.
 constexpr Duration kRepairTimeout = Duration::seconds(1);
 
-// A snapshot is also taken to keep restarts short. Replaying a group's log may take kReplayTime
-// longer than restoring a snapshot, which is estimated at kRestoredPerMilli bytes per millisecond.
-// Beyond that, all groups of a node share kSharedReplayTime, because one thread replays them all.
-constexpr Duration kReplayTime = Duration::millis(500);
+// A snapshot is also taken to keep restarts short. Replaying a group's log may take
+// kExcessReplayTimeMin longer than restoring a snapshot, which is estimated at
+// kRestoreBytesPerMilli bytes per millisecond. Beyond that, all groups of a node share
+// kSharedReplayTime, because one thread replays them all.
+constexpr Duration kExcessReplayTimeMin = Duration::millis(500);
 constexpr Duration kSharedReplayTime = Duration::seconds(7);
-constexpr uint64_t kRestoredPerMilli = 200'000;
+constexpr uint64_t kRestoreBytesPerMilli = 200'000;
 
 // Single small writes hardly make the log larger, but each is an entry to replay. A group may have
 // one entry for this many bytes of state. Replaying them then takes less time than restoring the
@@ -37,8 +38,8 @@ constexpr Duration kEntryReadTime = Duration::micros(2);
 // Each step of a snapshot waits for the disk and for a turn of the event loop, and on a busy node
 // these waits dominate. So an awaited snapshot encodes several pieces in a step, within these
 // limits.
-constexpr int kHurriedPiecesMax = 16;
-constexpr Duration kHurriedStepMax = Duration::millis(5);
+constexpr int kUrgentPiecesMax = 16;
+constexpr Duration kUrgentStepTimeMax = Duration::millis(5);
 
 }  // namespace
 
@@ -87,7 +88,7 @@ void SnapshotTaker::tick(Instant now) {
   const Duration replay_time =
       state_.replay_time() + kEntryReadTime * static_cast<int64_t>(entries);
   if (bytes < context_.options.snapshot_log_bytes &&
-      entries < context_.options.snapshot_log_entries && replay_time < kReplayTime) {
+      entries < context_.options.snapshot_log_entries && replay_time < kExcessReplayTimeMin) {
     set_excess_replay_time(Duration());
     return;  // the common case; returning here avoids touching the state machine's memory
   }
@@ -96,8 +97,8 @@ void SnapshotTaker::tick(Instant now) {
                        bytes >= machine_bytes / 100 * context_.options.snapshot_machine_percent;
   const bool has_many_entries = entries >= std::max(context_.options.snapshot_log_entries,
                                                     machine_bytes / kStateBytesPerEntry);
-  const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
-  const Duration excess = replay_time - kReplayTime - Duration::millis(restore_millis);
+  const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoreBytesPerMilli);
+  const Duration excess = replay_time - kExcessReplayTimeMin - Duration::millis(restore_millis);
   set_excess_replay_time(std::max(excess, Duration()));
   const bool is_slow = excess >= Duration() && context_.excess_replay_time >= kSharedReplayTime;
   // Take no new snapshot while a lagging follower keeps the log from being compacted up to the
@@ -192,8 +193,8 @@ void SnapshotTaker::start() {
 
 // Encodes the bytes of one step into chunk_. Returns false if they complete the snapshot.
 bool SnapshotTaker::fill_chunk() {
-  const int pieces = storage_.is_snapshot_awaited() ? kHurriedPiecesMax : 1;
-  const Instant deadline = context_.clock.now() + kHurriedStepMax;
+  const int pieces = storage_.is_snapshot_awaited() ? kUrgentPiecesMax : 1;
+  const Instant deadline = context_.clock.now() + kUrgentStepTimeMax;
   for (int piece = 0; piece < pieces && context_.clock.now() < deadline; ++piece) {
     if (!source_->next(context_.options.snapshot_step_bytes, chunk_)) {
       return false;
@@ -296,12 +297,13 @@ void SnapshotTaker::compact_log() {
 // writes during the transfer, and one for writes while the follower catches up. That is enough if
 // the link is faster than the clients write.
 bool SnapshotTaker::is_log_needed() const {
-  constexpr uint64_t kStatesKept = 3;
+  constexpr uint64_t kLogRetentionFactor = 3;
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
     return peer.active && peer.match < pending_compaction_->index;
   });
-  return is_behind && storage_.retention().live_bytes_of(log_.id()) <
-                          kStatesKept * std::max(context_.options.snapshot_log_bytes, state_bytes_);
+  return is_behind &&
+         storage_.retention().live_bytes_of(log_.id()) <
+             kLogRetentionFactor * std::max(context_.options.snapshot_log_bytes, state_bytes_);
 }
 
 // ---- sending ------------------------------------------------------------------------------------

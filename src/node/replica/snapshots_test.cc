@@ -194,7 +194,7 @@ TEST(SnapshotBacklog, groups_with_overdue_snapshots_are_throttled_to_half_the_sn
   EXPECT_EQ(backlog.write_rate_max(now), 2'000u);
   backlog.set_behind(GroupId(2), true);
   EXPECT_EQ(backlog.write_rate_max(now), 1'000u);
-  EXPECT_EQ(backlog.write_rate_max(now + SnapshotWriteThrottle::kStalledAfter), 0u);
+  EXPECT_EQ(backlog.write_rate_max(now + SnapshotWriteThrottle::kSnapshotStallTimeout), 0u);
 }
 
 }  // namespace

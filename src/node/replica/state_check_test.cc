@@ -53,7 +53,7 @@ TEST(state_check, a_wrong_state_digest_means_a_diverged_log_unless_an_earlier_di
   ASSERT_TRUE(check.expect(mark(5, 55)));
   EXPECT_FALSE(check.waits_for(Index(4)));
   ASSERT_TRUE(check.waits_for(Index(5)));
-  EXPECT_EQ(check.compare(54), Verdict::kOtherHistory);
+  EXPECT_EQ(check.compare(54), Verdict::kDifferentHistory);
   EXPECT_FALSE(check.waits_for(Index(5)));
   ASSERT_TRUE(check.expect(mark(6, 66)));
   EXPECT_EQ(check.compare(66), Verdict::kEqual);

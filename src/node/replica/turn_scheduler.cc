@@ -9,20 +9,20 @@
 namespace quorate::node {
 namespace {
 
-// In one iteration of the event loop, only about 1/kTurnsToFollow of the follower replicas apply
-// their committed entries, so that the loop returns to its I/O sooner.
-constexpr size_t kTurnsToFollow = 16;
+// In one iteration of the event loop, only about 1/kFollowerApplyDivisor of the follower replicas
+// apply their committed entries, so that the loop returns to its I/O sooner.
+constexpr size_t kFollowerApplyDivisor = 16;
 
 // Thousands of groups do not fit into the CPU caches, so while group `i` is processed, the groups
 // after it are prefetched. apply_committed() follows long chains of pointers, and a pointer can
 // only be followed once it has been fetched. So a group is prefetched in stages: each time `i` gets
 // one closer to it, the next object in its chain is prefetched.
 void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
-  if (groups.size() < kWorthFetching) {
+  if (groups.size() < kPrefetchGroupsMin) {
     return;
   }
-  for (int step = Group::kFetchToApply + 1; step < Group::kFetchSteps; ++step) {
-    const size_t at = i + static_cast<size_t>(Group::kFetchSteps - step);
+  for (int step = Group::kFirstApplyPrefetchStep + 1; step < Group::kPrefetchSteps; ++step) {
+    const size_t at = i + static_cast<size_t>(Group::kPrefetchSteps - step);
     if (at < groups.size() && groups[at] != nullptr) {
       groups[at]->prefetch(step);
     }
@@ -114,8 +114,8 @@ void TurnScheduler::process_groups(size_t begin, size_t end) {
     }
     if (group->has_apply_work(context_.now)) {
       applying_.push_back(group);
-      if (working_.size() >= kWorthFetching) {
-        group->prefetch(Group::kFetchToApply);
+      if (working_.size() >= kPrefetchGroupsMin) {
+        group->prefetch(Group::kFirstApplyPrefetchStep);
       }
     } else {
       deps_.ticker.schedule_tick(*group);
@@ -130,7 +130,8 @@ void TurnScheduler::apply_committed() {
   // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
   // of the event loop, and the loop polls the sockets and the disk in between. `follower_budget`
   // counts how many more followers may apply in this iteration.
-  size_t follower_budget = crowded_ ? applying_.size() : 1 + applying_.size() / kTurnsToFollow;
+  size_t follower_budget =
+      crowded_ ? applying_.size() : 1 + applying_.size() / kFollowerApplyDivisor;
   for (size_t i = 0; i < applying_.size() && deps_.failure.ok(); ++i) {
     Group* const group = applying_[i];
     prefetch_for_apply(applying_, i);
@@ -214,7 +215,7 @@ void TurnScheduler::release_held() {
     // The groups in held_ delay their proposals to get larger batches. They wait until the groups
     // that proposed earlier have applied their entries. A group without a quorum never does, so a
     // timer limits the wait.
-    hold_timer_ = context_.timer.start(now + BatchingPolicy::kWorthWaiting, [this] {
+    hold_timer_ = context_.timer.start(now + BatchingPolicy::kBatchingDelayMax, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();
     });

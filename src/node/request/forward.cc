@@ -22,14 +22,14 @@ constexpr uint8_t kForwardVersion = 2;
 constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
 // The value of the `kind` byte that marks a request addressed to a node and not to a Raft group
 // (see encode_node_query()). ForwardKind does not use this value.
-constexpr uint8_t kQuestion = 4;
+constexpr uint8_t kNodeQueryKind = 4;
 constexpr uint8_t kWantsNotification = 0x80;  // a flag in the request's consistency byte
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
 // To find a group's leader, the first queued command is sent alone while the others wait. They wait
 // only this long if its target turns out not to be the leader. Such a node rejects a command at
 // once, so silence means that a message was lost.
-constexpr Duration kStrayTimeout = Duration::millis(50);
+constexpr Duration kLeaderProbeTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable,
                      "not applied: the leader changed, and later commands have overtaken this one");
@@ -217,14 +217,14 @@ std::string encode_node_query(std::string_view query) {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(kForwardVersion);
-  writer.u8(kQuestion);
+  writer.u8(kNodeQueryKind);
   writer.raw(query);
   return bytes;
 }
 
 std::optional<std::string_view> decode_node_query(std::string_view bytes) {
   Reader reader(bytes);
-  const bool is_node_query = reader.u8() == kForwardVersion && reader.u8() == kQuestion;
+  const bool is_node_query = reader.u8() == kForwardVersion && reader.u8() == kNodeQueryKind;
   if (!is_node_query) {
     return std::nullopt;
   }
@@ -291,15 +291,15 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedReques
   ++request->attempts;
   if (const Status status = delegate_.check_attempt(*request); !status.ok()) {
     request->done(status, {}, {request->group, {}, {}, self_});
-    return AttemptResult::kTaken;
+    return AttemptResult::kHandledLocally;
   }
   if (delegate_.try_serve_locally(*request)) {
-    return AttemptResult::kTaken;
+    return AttemptResult::kHandledLocally;
   }
   const Instant now = delegate_.now();
   const NodeId target = targets_.pick_target(*request);
   if (target.none() || target == self_) {
-    return AttemptResult::kNobody;
+    return AttemptResult::kNoTargetNode;
   }
   if (request->kind == ForwardKind::kCommand) {
     delegate_.mark_overtaken(request->group);
@@ -322,13 +322,13 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedReques
 
 void Forwarder::attempt(std::unique_ptr<ForwardedRequest> request) {
   switch (attempt_once(request)) {
-    case AttemptResult::kTaken:
+    case AttemptResult::kHandledLocally:
       if (end_probe(*request)) {
         drain_retry_queue(request->group);
       }
       break;
     case AttemptResult::kSent: break;
-    case AttemptResult::kNobody: park(std::move(request)); break;
+    case AttemptResult::kNoTargetNode: park(std::move(request)); break;
   }
 }
 
@@ -519,7 +519,7 @@ Duration Forwarder::retry_timeout(GroupId group, const RetryQueue& retry_queue) 
   const bool is_misdirected =
       !retry_queue.guessed_leader.none() && !leader.none() && leader != retry_queue.guessed_leader;
   if (is_misdirected) {
-    return kStrayTimeout + delegate_.round_trip();
+    return kLeaderProbeTimeout + delegate_.round_trip();
   }
   return probe_timeout(delegate_);
 }
@@ -565,8 +565,8 @@ void Forwarder::finish(ForwardedRequest& request, const Status& status) {
 
 namespace {
 
-constexpr Duration kRepeatCheckInterval = Duration::millis(20);
-constexpr uint32_t kAttemptsAtOnce = 3;
+constexpr Duration kRetryCheckInterval = Duration::millis(20);
+constexpr uint32_t kImmediateAttemptsMax = 3;
 
 }  // namespace
 
@@ -674,7 +674,7 @@ void Retrier::on_answer(uint32_t number, const ForwardAnswer& answer) {
   }
   targets_.record_leader_hint(request.group, slot.target, answer.leader);
   slot.attempt_id = 0;
-  if (!answer.leader.none() && request.attempts < kAttemptsAtOnce) {
+  if (!answer.leader.none() && request.attempts < kImmediateAttemptsMax) {
     send(number);
   }
 }
@@ -706,7 +706,7 @@ void Retrier::tick(Instant now) {
   if (is_idle() || now < next_check_at_) {
     return;
   }
-  next_check_at_ = now + kRepeatCheckInterval;
+  next_check_at_ = now + kRetryCheckInterval;
   // Always access slots_ by index: callbacks may add slots, which would invalidate a reference.
   for (uint32_t number = 0; number < slots_.size(); ++number) {
     if (slots_[number].attempt_id != 0) {

@@ -211,10 +211,10 @@ class Forwarder {
     // whether its last proposals were committed; see has_unresolved_proposals().
     Instant paused_since = Instant::never();
   };
-  enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
+  enum class AttemptResult : uint8_t { kHandledLocally, kSent, kNoTargetNode };
 
-  // Serves the request here (kTaken) or sends it to another node (kSent). Returns kNobody, and
-  // leaves `request` with the caller, if there is no node to send it to.
+  // Serves the request here (kHandledLocally) or sends it to another node (kSent). Returns
+  // kNoTargetNode, and leaves `request` with the caller, if there is no node to send it to.
   [[nodiscard]] AttemptResult attempt_once(std::unique_ptr<ForwardedRequest>& request);
   void attempt(std::unique_ptr<ForwardedRequest> request);
   void on_answer(std::unique_ptr<ForwardedRequest> request, NodeId target, const Status& status,

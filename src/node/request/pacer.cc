@@ -23,16 +23,16 @@ std::string_view without_prefixes(const state::Command& command) {
 // deadline. Otherwise it is rejected, because a timeout in flight would leave its outcome unknown.
 // The required time is never more than half of the request's timeout.
 //
-// kTimeToCommit applies to the leader's queue (kLog). kTimeToEnd applies to the other queues, and
-// is longer because a command may have to wait again at the leader.
-constexpr Duration kTimeToEnd = Duration::seconds(3);
-constexpr Duration kTimeToCommit = Duration::seconds(2);
+// kCommitTimeReserve applies to the leader's queue (kLog). kCompletionTimeReserve applies to the
+// other queues, and is longer because a command may have to wait again at the leader.
+constexpr Duration kCompletionTimeReserve = Duration::seconds(3);
+constexpr Duration kCommitTimeReserve = Duration::seconds(2);
 
 bool is_heavy(uint64_t cost_bytes) { return cost_bytes >= HeavyCommandQueue::kHeavyBytes; }
 
 // After a command that writes or copies megabytes, the next such command is delayed. The delay is
 // proportional to those bytes, counted in units of this size.
-constexpr uint64_t kPartBytes = 64 * 1024;
+constexpr uint64_t kCostUnitBytes = 64 * 1024;
 
 const Status kFull(Code::kResourceExhausted, "too many large commands are queued on this node",
                    Reason::kOverloaded);
@@ -119,14 +119,14 @@ uint64_t LargeRequestPacer::cost_of(const state::Query& query, state::Done& done
   const bool is_scan = costs->is_scan(query.body);
   if (is_scan) {
     uint32_t& scans = inflight_scans_[query.group.value() % inflight_scans_.size()];
-    done = [&scans, alive = lifetime_.observe(), wanted = std::move(done)](
+    done = [&scans, alive = lifetime_.observe(), original_done = std::move(done)](
                const Status& status, std::string_view answer,
                const state::AnswerOrigin& from) mutable {
       if (alive) {
         ASSERT(scans > 0);
         --scans;
       }
-      wanted(status, answer, from);
+      original_done(status, answer, from);
     };
     if (scans++ == 0) {
       return 0;
@@ -172,7 +172,7 @@ void LargeRequestPacer::enqueue(QueueKind queue, std::unique_ptr<ForwardedReques
   const Instant now = context_.clock.now();
   const state::Command view = command_of(*request, now);
   const Duration time_reserve =
-      std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
+      std::min(view.timeout / 2, queue == kLog ? kCommitTimeReserve : kCompletionTimeReserve);
   HeavyCommandQueue::Command waiting{.group = view.group,
                                      .touched = queue == kReads ? TouchedKeys() : touched_by(view),
                                      .cost_bytes = cost_bytes,
@@ -277,7 +277,7 @@ bool HeavyCommandQueue::can_release(uint64_t cost_bytes, Instant now) const {
   for (const SentCommand& sent : inflight_) {
     sum += sent.cost_bytes;
   }
-  return now >= next_release_at_ && (inflight_.empty() || sum <= kUnderWayMax);
+  return now >= next_release_at_ && (inflight_.empty() || sum <= kHeavyInflightBytesMax);
 }
 
 uint64_t HeavyCommandQueue::mark_sent(uint64_t cost_bytes, Instant now) {
@@ -353,8 +353,9 @@ void HeavyCommandQueue::on_finished(uint64_t number, Instant now, PauseLength le
   if (sent == inflight_.end()) {
     return;
   }
-  const auto parts = static_cast<int64_t>(std::min(sent->cost_bytes, kUnderWayMax) / kPartBytes);
-  const Duration pause = (now - sent->sent_at) * parts / (kUnderWayMax / kPartBytes);
+  const auto parts =
+      static_cast<int64_t>(std::min(sent->cost_bytes, kHeavyInflightBytesMax) / kCostUnitBytes);
+  const Duration pause = (now - sent->sent_at) * parts / (kHeavyInflightBytesMax / kCostUnitBytes);
   next_release_at_ =
       std::max(next_release_at_, now + std::min(pause, kPauseMax) / static_cast<int64_t>(length));
   inflight_.erase(sent);

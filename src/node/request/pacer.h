@@ -62,20 +62,21 @@ class HeavyCommandQueue {
   // The maximum number of bytes that the heavy commands in flight may write or copy in total. A
   // larger command is still sent, but alone. The limit keeps large entries from piling up in the
   // log when the network or a disk is slow.
-  static constexpr uint64_t kUnderWayMax = 8 * 1024 * 1024;
+  static constexpr uint64_t kHeavyInflightBytesMax = 8 * 1024 * 1024;
   // The limit on the total size of waiting commands; further ones are rejected. It is one second of
   // work at kBytesPerSecond.
   static constexpr uint64_t kWaitingBytesMax = 256 * 1024 * 1024;
   // The node pauses after each heavy command, so that other clients get a turn. After a command of
-  // kUnderWayMax bytes, the pause is as long as the command took, and after a smaller command it is
-  // proportionally shorter. This is the upper limit.
+  // kHeavyInflightBytesMax bytes, the pause is as long as the command took, and after a smaller
+  // command it is proportionally shorter. This is the upper limit.
   static constexpr Duration kPauseMax = Duration::millis(250);
   // kWhole selects the normal pause between heavy commands (see kPauseMax), and kHalf halves it.
   // The leader's queue uses kHalf, because its commands were already throttled on the nodes that
   // received them from clients.
   enum class PauseLength : uint8_t { kWhole = 1, kHalf = 2 };
-  // The bytes in flight are limited for all groups together (kUnderWayMax). A command without a
-  // result stops counting after this time, so that a group without a majority cannot block others.
+  // The bytes in flight are limited for all groups together (kHeavyInflightBytesMax). A command
+  // without a result stops counting after this time, so that a group without a majority cannot
+  // block others.
   static constexpr Duration kTimeout = Duration::seconds(1);
 
   struct Command {

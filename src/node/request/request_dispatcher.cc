@@ -268,13 +268,13 @@ state::LocalReadView RequestDispatcher::peek(GroupId id, state::ServiceId servic
 // leader since startup, because that replica may not have replayed its log yet.
 state::ReadMode RequestDispatcher::effective_read_mode(GroupId id, state::ServiceId service,
                                                        state::ReadMode requested_mode) const {
-  constexpr Duration kElectionsTake = Duration::seconds(2);
+  constexpr Duration kElectionGracePeriod = Duration::seconds(2);
   if (context_.options.minority_read_service != service || !requested_mode.allows_minority) {
     return requested_mode;
   }
   const auto since = replicas_.leaderless().find(id);
   const bool is_cut_off = since != replicas_.leaderless().end() && since->second != Instant() &&
-                          context_.now - since->second >= kElectionsTake + round_trip() * 8;
+                          context_.now - since->second >= kElectionGracePeriod + round_trip() * 8;
   if (is_cut_off) {
     return state::ReadMode{state::Consistency::kEventual, {}};
   }
@@ -440,7 +440,7 @@ void RequestDispatcher::on_link(NodeId peer, bool up) {
 }
 
 void RequestDispatcher::query_node(NodeId peer, std::string_view node_query, Duration timeout,
-                                   Told done) {
+                                   QueryCallback done) {
   call(peer, encode_node_query(node_query), timeout,
        [done = std::move(done)](const Status& status, std::string_view bytes) mutable {
          const Result<ForwardAnswer> answer =

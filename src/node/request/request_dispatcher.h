@@ -148,8 +148,8 @@ class RequestDispatcher final : public RequestRerouter,
   // Sends a request that is addressed to a peer node, not to a Raft group. The peer passes the
   // bytes to the handler from set_query_handler(). `done` is called once and asynchronously, with
   // kUnavailable if the peer has no handler.
-  using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
-  void query_node(NodeId peer, std::string_view node_query, Duration timeout, Told done);
+  using QueryCallback = UniqueFunction<void(const Status&, std::string_view answer)>;
+  void query_node(NodeId peer, std::string_view node_query, Duration timeout, QueryCallback done);
   void set_query_handler(UniqueFunction<std::string(std::string_view node_query)> query_handler) {
     query_handler_ = std::move(query_handler);
   }
@@ -189,7 +189,7 @@ class RequestDispatcher final : public RequestRerouter,
   [[nodiscard]] Duration round_trip() const override;
   [[nodiscard]] std::vector<NodeId> replicas_of(GroupId id) override;
   [[nodiscard]] NodeId nearer_replica_of(GroupId id) override;
-  void call(NodeId target, std::string request, Duration timeout, Told done) override;
+  void call(NodeId target, std::string request, Duration timeout, QueryCallback done) override;
   [[nodiscard]] Instant now() const override { return context_.clock.now(); }
 
   // The implementation of LargeRequestPacer::Delegate.

@@ -11,28 +11,29 @@ namespace quorate::node {
 namespace {
 
 bool exceeds_tolerance(Duration offset) {
-  return offset > ClusterClock::kAgreed || offset < Duration() - ClusterClock::kAgreed;
+  return offset > ClusterClock::kSkewTolerance ||
+         offset < Duration() - ClusterClock::kSkewTolerance;
 }
 
 // Heartbeats carry the sender's clock reading, and a delayed heartbeat makes that clock seem
 // behind. So the estimate of a peer's clock is lowered only after this many lower readings in a
 // row. A clock that was really set back is thus noticed after 0.5 to 1 s. Meanwhile the nodes'
 // cluster times can drift apart by up to 1/8 of that delay, the maximum rate of correction.
-constexpr int kEnough = 10;
+constexpr int kLowerReadingsMin = 10;
 
 // Clock errors are corrected gradually. All nodes should do so at the same pace, so that the time
 // does not jump when the leader changes. If this node's correction has progressed more than
-// kLeadMax further than a peer's, this node pauses its correction for kWaitForPeer.
-constexpr Duration kLeadMax = Duration::millis(30);
-constexpr Duration kWaitForPeer = Duration::millis(250);
+// kSlewLeadMax further than a peer's, this node pauses its correction for kSlewPauseDuration.
+constexpr Duration kSlewLeadMax = Duration::millis(30);
+constexpr Duration kSlewPauseDuration = Duration::millis(250);
 
-// Returns true if this node is more than kLeadMax ahead of a peer in correcting its clock.
+// Returns true if this node is more than kSlewLeadMax ahead of a peer in correcting its clock.
 // `own_remaining` is the correction that this node still has to make, and `peer_remaining` is the
 // peer's.
 bool is_ahead_of_peer(Duration own_remaining, Duration peer_remaining) {
   return exceeds_tolerance(own_remaining) &&
-         (own_remaining > Duration() ? peer_remaining > own_remaining + kLeadMax
-                                     : peer_remaining < own_remaining - kLeadMax);
+         (own_remaining > Duration() ? peer_remaining > own_remaining + kSlewLeadMax
+                                     : peer_remaining < own_remaining - kSlewLeadMax);
 }
 
 }  // namespace
@@ -64,14 +65,14 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
   // forward.
   if (!is_in_use_ && time > Stamp()) {
     const Duration offset = time - wall_at(now);
-    if (is_initialized_ ? offset > kAgreed : exceeds_tolerance(offset)) {
+    if (is_initialized_ ? offset > kSkewTolerance : exceeds_tolerance(offset)) {
       slewing_clock_.jump_by(offset);
     }
     is_initialized_ = true;
   }
   const Duration target_correction = correction();
   if (is_ahead_of_peer(system_clock_lead() + target_correction, peer_remaining)) {
-    slew_paused_until_ = now + kWaitForPeer;
+    slew_paused_until_ = now + kSlewPauseDuration;
   }
   slewing_clock_.set_correction(now < slew_paused_until_ ? Duration() - system_clock_lead()
                                                          : target_correction);
@@ -87,7 +88,7 @@ void ClusterClock::initialize() {
 void ClusterClock::OffsetEstimator::add(Duration reading) {
   if (reading < value_) {
     recent_max_ = lower_count_ == 0 ? reading : std::max(recent_max_, reading);
-    if (++lower_count_ < kEnough) {
+    if (++lower_count_ < kLowerReadingsMin) {
       return;
     }
     reading = recent_max_;

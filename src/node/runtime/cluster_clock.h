@@ -12,8 +12,8 @@
 //             system clocks at no more than 1/8 of the elapsed time (SlewingClock). A node stops
 //             slewing while a peer lags behind it, so that a leader change causes no time jump.
 //
-// System clocks that differ by at most kAgreed count as equal, so a healthy cluster follows its
-// system clocks and ignores network jitter. Each peer's clock is stored as an offset from this
+// System clocks that differ by at most kSkewTolerance count as equal, so a healthy cluster follows
+// its system clocks and ignores network jitter. Each peer's clock is stored as an offset from this
 // node's monotonic clock, so the estimate keeps advancing while the peer is silent. The class
 // Offset filters out readings from delayed heartbeats.
 //
@@ -35,7 +35,7 @@ namespace quorate::node {
 
 class ClusterClock final : public env::Clock {
  public:
-  static constexpr Duration kAgreed = Duration::millis(100);
+  static constexpr Duration kSkewTolerance = Duration::millis(100);
   static constexpr Duration kSkewMax = Duration::seconds(5);
   static constexpr size_t kReadingBytes = 3 * sizeof(uint64_t);
 
@@ -87,7 +87,7 @@ class ClusterClock final : public env::Clock {
   void initialize();
   [[nodiscard]] Duration offset_of(Stamp wall, Instant now) const;
   // Returns the median of all nodes' system clocks minus this node's system clock, or zero if they
-  // differ by at most kAgreed.
+  // differ by at most kSkewTolerance.
   [[nodiscard]] Duration correction() const;
 
   // Estimates a peer's system clock minus this node's monotonic clock. A delayed heartbeat makes

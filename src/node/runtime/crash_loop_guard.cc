@@ -191,7 +191,7 @@ void CrashLoopGuard::on_pause(Index index, Instant now) {
   if (progress_ == ApplyProgress::kNone) {
     progress_ = ApplyProgress::kPaused;
     paused_at_ = now;
-  } else if (progress_ == ApplyProgress::kPaused && now - paused_at_ >= kLongEntry) {
+  } else if (progress_ == ApplyProgress::kPaused && now - paused_at_ >= kSlowEntryThreshold) {
     record_applying(index, 0);
   }
 }

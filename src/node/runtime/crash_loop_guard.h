@@ -15,7 +15,7 @@
 // The CrashFile is memory-mapped, and writing to it may block on the disk. So normally nothing is
 // recorded until a crash, when the signal handler records the current entry. But SIGKILL runs no
 // handler, so two kinds of entries are recorded in advance: those that were already in the log when
-// the process started, and those that have been running for kLongEntry.
+// the process started, and those that have been running for kSlowEntryThreshold.
 //
 // The operator can ask to skip a command. The replica then halts before its entry until all
 // replicas have confirmed that they have never completed it (completion_watermark.h).
@@ -62,7 +62,7 @@ struct CrashFile {
 
 class CrashLoopGuard {
  public:
-  static constexpr Duration kLongEntry = Duration::millis(100);
+  static constexpr Duration kSlowEntryThreshold = Duration::millis(100);
   static constexpr Duration kRetryAfter = Duration::seconds(60);
 
   // Marks the entry that this thread is applying, for on_fatal_signal().

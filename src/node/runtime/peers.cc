@@ -7,10 +7,10 @@
 namespace quorate::node {
 namespace {
 
-// Peers that this node rarely talks to get a heartbeat only every kStrangersPause. Each call of
-// mark_active() switches a peer to frequent heartbeats for the duration kPartnerLasts.
-constexpr Duration kStrangersPause = Duration::seconds(1);
-constexpr Duration kPartnerLasts = Duration::seconds(3);
+// Peers that this node rarely talks to get a heartbeat only every kIdleHeartbeatInterval. Each call
+// of mark_active() switches a peer to frequent heartbeats for the duration kActivePeerTimeout.
+constexpr Duration kIdleHeartbeatInterval = Duration::seconds(1);
+constexpr Duration kActivePeerTimeout = Duration::seconds(3);
 
 uint32_t micros_of(Duration time) {
   return static_cast<uint32_t>(std::min<int64_t>(time.micros(), INT32_MAX));
@@ -56,7 +56,7 @@ void Peers::send_heartbeats(std::string_view stage, bool has_seen_election) {
       std::ranges::count_if(peers_, [this](NodeId peer) { return is_alive(peer); }));
   const bool sends_to_all = context_.now >= heartbeat_all_at_;
   if (sends_to_all) {
-    heartbeat_all_at_ = context_.now + kStrangersPause;
+    heartbeat_all_at_ = context_.now + kIdleHeartbeatInterval;
   }
   for (const NodeId peer : peers_) {
     // Peers that this node works with (partners) get frequent heartbeats. A former partner still
@@ -94,7 +94,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
   }
   const raft::Options& options = context_.options.raft;
   const rpc::RoundTripTimes::PeerSettings peer_settings{
-      is_frequent ? options.heartbeat_interval : kStrangersPause, options.election_timeout_min};
+      is_frequent ? options.heartbeat_interval : kIdleHeartbeatInterval,
+      options.election_timeout_min};
   outbox.add(peer, GroupId(), rpc::ItemKind::kTiming, [&](std::string& out) {
     round_trip_times_.write(peer, peer_settings, context_.clock.now(), out);
   });
@@ -191,7 +192,7 @@ bool Peers::take_active_refresh() {
   if (peers_.size() <= kFew || context_.now < active_refresh_at_) {
     return false;
   }
-  active_refresh_at_ = context_.now + kStrangersPause;
+  active_refresh_at_ = context_.now + kIdleHeartbeatInterval;
   return true;
 }
 
@@ -210,7 +211,7 @@ void Peers::mark_members_active(const raft::Config& members, NodeId leader, bool
 
 void Peers::mark_active(NodeId peer) {
   if (peers_.size() > kFew) {
-    active_peers_[peer] = context_.now + kPartnerLasts;
+    active_peers_[peer] = context_.now + kActivePeerTimeout;
   }
 }
 

@@ -91,7 +91,7 @@ class PeerOutboxes {
 
 // A node reports these facts about itself in each heartbeat.
 struct HeartbeatReport {
-  static constexpr Duration kNoticeable = Duration::millis(10);  // as a delay of each write
+  static constexpr Duration kSlowFlushTimeMin = Duration::millis(10);  // as a delay of each write
 
   struct MemoryPressure {
     uint64_t low_memory_services = 0;  // one bit for each service that lacks the memory to grow
@@ -129,10 +129,10 @@ struct HeartbeatReport {
   // `factor` times faster. A busy event loop can only make this less likely, on either node.
   [[nodiscard]] bool is_slower_than(const HeartbeatReport& other, int64_t factor) const {
     return other.flush_time > Duration() &&
-           sync_time >= std::max(other.flush_time, kNoticeable) * factor;
+           sync_time >= std::max(other.flush_time, kSlowFlushTimeMin) * factor;
   }
   // True if this node's event loop delays writes noticeably.
-  [[nodiscard]] bool is_busy() const { return flush_time - sync_time >= kNoticeable; }
+  [[nodiscard]] bool is_busy() const { return flush_time - sync_time >= kSlowFlushTimeMin; }
 };
 
 class Peers {

@@ -31,7 +31,7 @@ void Ticker::deactivate(Tickable& group) {
   active_[group.active_index_] = active_.back();
   active_[group.active_index_].group->active_index_ = group.active_index_;
   active_.pop_back();
-  group.active_index_ = Tickable::kNoPlace;
+  group.active_index_ = Tickable::kInactiveIndex;
 }
 
 void Ticker::schedule_tick(Tickable& group) {
@@ -60,7 +60,7 @@ void Ticker::arm(bool is_idle) {
 // one tick is skipped, to read the input first. The tick after a skipped one always runs, so that a
 // node that stalls constantly still gets ticks.
 bool Ticker::begin_tick() {
-  stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
+  stall_seen_ = context_.now - ticked_at_ > kLateTickThreshold && !stall_seen_;
   ticked_at_ = context_.now;
   if (stall_seen_) {
     ++context_.counters.stalls;

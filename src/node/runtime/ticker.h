@@ -25,21 +25,21 @@ class Tickable {
   // Returns when tick() must be called next, assuming that the group gets no input until then.
   [[nodiscard]] virtual Instant next_tick(Instant now) const = 0;
 
-  [[nodiscard]] bool is_active() const { return active_index_ != kNoPlace; }
+  [[nodiscard]] bool is_active() const { return active_index_ != kInactiveIndex; }
 
   bool dirty = false;     // set by TurnScheduler while the group is scheduled for work()
   bool tick_due = false;  // a tick was postponed; TurnScheduler delivers it after work()
 
  private:
   friend class Ticker;
-  static constexpr uint32_t kNoPlace = UINT32_MAX;
-  uint32_t active_index_ = kNoPlace;  // its index in Ticker::active_
+  static constexpr uint32_t kInactiveIndex = UINT32_MAX;
+  uint32_t active_index_ = kInactiveIndex;  // its index in Ticker::active_
 };
 
 class Ticker {
  public:
   // A tick that comes this late shows that the process was suspended or starved.
-  static constexpr Duration kStall = Duration::millis(50);
+  static constexpr Duration kLateTickThreshold = Duration::millis(50);
 
   // `on_tick` is called when the timer expires. It must call arm() before it returns.
   Ticker(Context& context, UniqueFunction<void()> on_tick)

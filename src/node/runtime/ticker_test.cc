@@ -37,9 +37,9 @@ TEST_F(ComponentTest, a_group_is_ticked_on_demand_and_only_after_its_pending_wor
 
 TEST_F(ComponentTest, a_process_stall_skips_one_raft_tick_but_never_two_in_a_row) {
   Ticker ticker(context_, [] {});
-  pass(Ticker::kStall * 2);
+  pass(Ticker::kLateTickThreshold * 2);
   EXPECT_FALSE(ticker.begin_tick());
-  pass(Ticker::kStall * 2);
+  pass(Ticker::kLateTickThreshold * 2);
   EXPECT_TRUE(ticker.begin_tick());
   EXPECT_EQ(context_.counters.stalls, 1u);
 }

@@ -12,7 +12,7 @@ void WriteStalls::Stopwatch::set(WriteStallReason reason, Instant now) {
   } else if (now > counted_until_) {
     StallDurations& times = stalls_.times_[static_cast<size_t>(reason_)];
     times.total = times.total + (now - counted_until_);
-    if (now - waiting_since_ >= kSlowWait) {
+    if (now - waiting_since_ >= kSlowWaitThreshold) {
       times.add_slow(counted_until_, now);
     }
     counted_until_ = now;

@@ -45,7 +45,7 @@ class WriteStalls {
  public:
   // Under load, a batch is nearly always waiting for a moment. So a wait counts as slow only once
   // its group has made no progress for this long.
-  static constexpr Duration kSlowWait = Duration::millis(25);
+  static constexpr Duration kSlowWaitThreshold = Duration::millis(25);
   // The recent time of slow waits halves at this interval.
   static constexpr Duration kHalfLife = Duration::seconds(2);
   // Writes count as slow while that time is at least this long for one reason.

@@ -13,7 +13,7 @@
 //   turn next   2, 7 propose                the next one
 //
 // A group without a quorum never applies its entry, and so would never end the round. After
-// kWorthWaiting the other groups continue without it.
+// kBatchingDelayMax the other groups continue without it.
 //
 // The class is pure: the caller passes in the time.
 #pragma once
@@ -32,7 +32,7 @@ class BatchingPolicy {
   // The longest time that proposals wait for the current replication round to end. If rounds
   // usually take longer than this, proposals do not wait at all. The value is a few times the
   // duration of a round within one data center.
-  static constexpr Duration kWorthWaiting = Duration::millis(1);
+  static constexpr Duration kBatchingDelayMax = Duration::millis(1);
 
   // Called at the start of each iteration of the event loop. From then on, no further group can
   // join a round that began in the previous iteration.
@@ -45,13 +45,13 @@ class BatchingPolicy {
   // because a round is in progress. If a round has just ended, they wait for the next iteration, so
   // that all groups can start the next round together.
   [[nodiscard]] bool should_hold() const {
-    return average_round_time_ < kWorthWaiting &&
+    return average_round_time_ < kBatchingDelayMax &&
            (just_ended_ || (!is_joinable_ && is_round_in_progress(now_)));
   }
   // Returns true if groups should delay their proposals in the next iteration of the event loop,
   // because a replication round is in progress and is expected to end soon.
   [[nodiscard]] bool will_hold(Instant now) const {
-    return average_round_time_ < kWorthWaiting && is_round_in_progress(now);
+    return average_round_time_ < kBatchingDelayMax && is_round_in_progress(now);
   }
 
   // Adds a group that proposes an entry to the replication round. Returns the round's number, which
@@ -87,10 +87,10 @@ class BatchingPolicy {
 
  private:
   [[nodiscard]] bool is_round_in_progress(Instant now) const {
-    return member_count_ > 0 && now - started_at_ < kWorthWaiting;
+    return member_count_ > 0 && now - started_at_ < kBatchingDelayMax;
   }
   void record_round_time(Duration duration) {
-    average_round_time_ = (average_round_time_ * 7 + std::min(duration, kWorthWaiting * 4)) / 8;
+    average_round_time_ = (average_round_time_ * 7 + std::min(duration, kBatchingDelayMax * 4)) / 8;
   }
 
   uint64_t number_ = 0;

@@ -32,8 +32,8 @@ struct HomeCall {
 class CacheGate {
  public:
   // The origin of a log entry: a batch of client commands (kBatch), or a command that removes
-  // expired data (kDue). The gate can hold back one entry of each kind at a time.
-  enum class EntrySource : uint8_t { kBatch, kDue };
+  // expired data (kExpiryCommand). The gate can hold back one entry of each kind at a time.
+  enum class EntrySource : uint8_t { kBatch, kExpiryCommand };
 
   virtual ~CacheGate() = default;
 

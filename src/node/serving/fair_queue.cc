@@ -12,14 +12,14 @@ constexpr size_t kFlowsMax = 256;
 // that was slow only once wait for much longer than it has run.
 constexpr Duration kEstimateMax = Duration::millis(250);
 // The flow to which the time of all fast scripts is charged.
-constexpr uint32_t kFastScripts = 0;
+constexpr uint32_t kFastScriptFlow = 0;
 
 }  // namespace
 
 void FairQueue::charge(FairnessKey sender, Duration time) {
   users_.charge(sender.user, time);
   // Fast scripts must advance the clock too, or a script that was slow once would stay behind them.
-  scripts_.charge(time >= kSlowScript ? sender.script : kFastScripts, time);
+  scripts_.charge(time >= kSlowScriptThreshold ? sender.script : kFastScriptFlow, time);
 }
 
 void FairQueue::Flows::charge(uint32_t flow, Duration time) {

@@ -24,7 +24,7 @@ class FairQueue {
  public:
   // A script that is faster than this does not become a flow of its own. So a user's ordinary
   // scripts all have the same rank, and stay in one batch.
-  static constexpr Duration kSlowScript = Duration::millis(10);
+  static constexpr Duration kSlowScriptThreshold = Duration::millis(10);
 
   // Says how far a sender is ahead of its fair share. The lowest rank runs first.
   struct FairShareRank {

@@ -56,10 +56,10 @@ TEST(fair_queue, a_slow_script_goes_behind_the_other_scripts_of_its_user) {
   FairQueue queue;
   queue.charge(kAda, Duration::millis(1));
   EXPECT_EQ(queue.rank_of(kAda), queue.rank_of(kAdasOtherScript));
-  queue.charge(kAda, FairQueue::kSlowScript);
+  queue.charge(kAda, FairQueue::kSlowScriptThreshold);
   EXPECT_LT(queue.rank_of(kBob), queue.rank_of(kAdasOtherScript));
   EXPECT_LT(queue.rank_of(kAdasOtherScript), queue.rank_of(kAda));
-  for (int millis = 0; millis <= 2 * FairQueue::kSlowScript.millis(); ++millis) {
+  for (int millis = 0; millis <= 2 * FairQueue::kSlowScriptThreshold.millis(); ++millis) {
     queue.charge(kAdasOtherScript, Duration::millis(1));
   }
   EXPECT_EQ(queue.rank_of(kAda), queue.rank_of(kAdasOtherScript)) << "it must not starve";

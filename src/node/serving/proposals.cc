@@ -11,22 +11,24 @@
 namespace quorate::node {
 namespace {
 
-const Status kDisplaced(Code::kUnavailable, "not applied: another leader overwrote the log entry");
-const Status kCutOff(Code::kUnknownOutcome,
-                     "the leader changed twice before the entry was committed");
-const Status kJumped(Code::kUnknownOutcome,
-                     "a snapshot replaced the log before the result was known");
-const Status kProposedLate(Code::kUnknownOutcome, "no response from the group in time");
-const Status kLateUnstarted(Code::kTimeout, "the command could not be proposed in time");
-const Status kEndless(
+const Status kOverwrittenError(Code::kUnavailable,
+                               "not applied: another leader overwrote the log entry");
+const Status kLogTruncatedError(Code::kUnknownOutcome,
+                                "the leader changed twice before the entry was committed");
+const Status kSnapshotGapError(Code::kUnknownOutcome,
+                               "a snapshot replaced the log before the result was known");
+const Status kCommitTimeoutError(Code::kUnknownOutcome, "no response from the group in time");
+const Status kProposeTimeoutError(Code::kTimeout, "the command could not be proposed in time");
+const Status kRunawayScriptError(
     Code::kResourceExhausted,
     "another call of this script or command has just hit the time limit; try again",
     Reason::kOverloaded);
-const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the result was known");
+const Status kShutdownError(Code::kUnknownOutcome,
+                            "the replica was shut down before the result was known");
 
 // Emptied vectors are kept for reuse, to save allocations. These limits on their number and
 // capacity keep a single burst of commands from occupying memory for ever.
-constexpr size_t kSpareVectors = 8;
+constexpr size_t kSpareVectorsMax = 8;
 constexpr size_t kSpareCapacityMax = 65'536;
 // Splitting a batch copies it and blocks the event loop meanwhile, so one call of
 // reorder() splits at most this many bytes.
@@ -202,7 +204,7 @@ void Proposals::refuse_script_calls(uint32_t script) {
     }
   }
   std::erase_if(closed_batches_, [](const Batch& batch) { return batch.commands.empty(); });
-  fail(refused, kEndless);
+  fail(refused, kRunawayScriptError);
 }
 
 Proposals::Rank Proposals::rank_of(const PendingCommand& pending) const {
@@ -261,7 +263,7 @@ void Proposals::on_proposed(Index index, Term term) {
     inflight_.pop_back();
   }
   inflight_.push_back(std::move(batch));
-  fail(cut_off, kCutOff);
+  fail(cut_off, kLogTruncatedError);
 }
 
 void Proposals::on_refused(const Status& status) {
@@ -314,7 +316,7 @@ void Proposals::reroute_displaced(Reroute on_reroute) {
   displaced_.clear();
   for (; !inflight.empty(); inflight.pop_back()) {
     reroute(inflight.back(), on_reroute);
-    fail(inflight.back().commands, kDisplaced);
+    fail(inflight.back().commands, kOverwrittenError);
   }
 }
 
@@ -390,18 +392,18 @@ void Proposals::end_apply() {
     }
   }
   applying_.clear();
-  if (spare_vectors_.size() < kSpareVectors && applying_.capacity() <= kSpareCapacityMax) {
+  if (spare_vectors_.size() < kSpareVectorsMax && applying_.capacity() <= kSpareCapacityMax) {
     spare_vectors_.push_back(std::move(applying_));
   }
   applying_ = std::vector<PendingCommand>();
 }
 
 void Proposals::on_snapshot_restored(Index index) {
-  fail(applying_, kJumped);
+  fail(applying_, kSnapshotGapError);
   while (!inflight_.empty() && inflight_.front().index <= index) {
     InflightBatch batch = std::move(inflight_.front());
     inflight_.erase(inflight_.begin());
-    fail(batch.commands, kJumped);
+    fail(batch.commands, kSnapshotGapError);
   }
 }
 
@@ -409,7 +411,8 @@ Duration Proposals::fail_expired(Instant now, bool is_speculating) {
   Duration longest_timeout;
   for (size_t i = 0; i < inflight_.size(); ++i) {
     if (inflight_[i].earliest_deadline <= now) {
-      longest_timeout = std::max(longest_timeout, fail_expired(inflight_[i], now, kProposedLate));
+      longest_timeout =
+          std::max(longest_timeout, fail_expired(inflight_[i], now, kCommitTimeoutError));
     }
   }
   return std::max(longest_timeout, fail_expired_unproposed(now, is_speculating));
@@ -448,7 +451,7 @@ Duration Proposals::fail_expired_unproposed(Instant now, bool is_speculating) {
   for (const PendingCommand& pending : expired) {
     longest_timeout = std::max(longest_timeout, pending.timeout);
   }
-  fail(expired, kLateUnstarted);
+  fail(expired, kProposeTimeoutError);
   return longest_timeout;
 }
 
@@ -490,11 +493,11 @@ void Proposals::fail(std::vector<PendingCommand>& commands, const Status& status
 }
 
 void Proposals::fail_all() {
-  fail(applying_, kGone);
+  fail(applying_, kShutdownError);
   while (!inflight_.empty()) {
     InflightBatch batch = std::move(inflight_.front());
     inflight_.erase(inflight_.begin());
-    fail(batch.commands, kGone);
+    fail(batch.commands, kShutdownError);
   }
   while (has_batch()) {
     (void)take_batch();

@@ -37,7 +37,7 @@ size_t ReadIndexQueue::pending() const {
 
 bool ReadIndexQueue::request_refresh(Duration bound, Instant now) {
   refresh_requested_ =
-      refresh_requested_ || now - started_at_ >= std::max(bound / 4, kOverlapAfter);
+      refresh_requested_ || now - started_at_ >= std::max(bound / 4, kNextRoundDelayMax);
   return refresh_requested_;
 }
 

@@ -44,7 +44,7 @@ class ReadIndexQueue {
   // While a read index request is in flight, the next request is delayed by up to this long, so
   // that it covers more reads. Within a data center, responses arrive sooner than this, so requests
   // do not overlap.
-  static constexpr Duration kOverlapAfter = Duration::millis(10);
+  static constexpr Duration kNextRoundDelayMax = Duration::millis(10);
 
   void add(WaitingRead read);
   [[nodiscard]] size_t pending() const;
@@ -58,7 +58,7 @@ class ReadIndexQueue {
   // passes its result to Raft as the read context.
   [[nodiscard]] bool wants_round(Instant now) const {
     return (!waiting_.empty() || refresh_requested_) &&
-           (rounds_.empty() || now - started_at_ >= kOverlapAfter);
+           (rounds_.empty() || now - started_at_ >= kNextRoundDelayMax);
   }
   [[nodiscard]] uint64_t begin_round(Instant now);
   // Called if Raft could not provide a read index. `context` is the number that begin_round() gave

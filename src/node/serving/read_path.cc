@@ -13,7 +13,7 @@ namespace quorate::node {
 namespace {
 
 // The time that serving reads may take in one iteration of the event loop.
-constexpr Duration kServeTime = Duration::millis(3);
+constexpr Duration kReadTimeBudget = Duration::millis(3);
 // A backlog of reads is sorted at this interval. Sorting touches every waiting read.
 constexpr Duration kSortInterval = Duration::millis(100);
 // A read index request without a response is repeated after this time plus kReadRoundTrips round
@@ -74,7 +74,7 @@ void ReadPath::add(WaitingRead read, state::ReadMode mode) {
   const bool can_read_locally = local_read_view(read.service, mode).machine != nullptr;
   const bool is_held = !read.origin_node.none() && (has_held_reads_ || must_hold(read));
   has_held_reads_ = has_held_reads_ || is_held;
-  if (can_read_locally && !is_held && context_.inline_read_time < kServeTime) {
+  if (can_read_locally && !is_held && context_.inline_read_time < kReadTimeBudget) {
     Context& context = context_;  // the callback may destroy this group
     const Instant started_at = context.clock.now();
     serve(read);
@@ -87,8 +87,8 @@ void ReadPath::add(WaitingRead read, state::ReadMode mode) {
     return;
   }
   // Queue a read that needs no read index but cannot run now: its link is congested, this event
-  // loop iteration has already spent kServeTime on reads, or a long-running command has yielded
-  // halfway.
+  // loop iteration has already spent kReadTimeBudget on reads, or a long-running command has
+  // yielded halfway.
   if (can_read_locally ||
       (state_.has_paused_command() && staleness_for(mode, context_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), state_.applied());
@@ -128,8 +128,9 @@ void ReadPath::on_read_index(const raft::ReadIndexResult& result) {
   }
 }
 
-// Serves the reads whose read index has been applied. Stops after kServeTime, because a read may
-// copy megabytes, and a client can send thousands of reads at once. Returns true if time ran out.
+// Serves the reads whose read index has been applied. Stops after kReadTimeBudget, because a read
+// may copy megabytes, and a client can send thousands of reads at once. Returns true if time ran
+// out.
 bool ReadPath::serve_granted() {
   if (!reads_.has_granted() || state_.is_rebuilding() || state_.is_halted() ||
       !state_.is_between_entries()) {
@@ -144,7 +145,7 @@ bool ReadPath::serve_granted() {
   // The reads that must be held are moved to the front.
   auto held_end = ready_reads.begin();
   auto next = ready_reads.begin();
-  for (Duration spent; next != ready_reads.end() && spent < kServeTime; ++next) {
+  for (Duration spent; next != ready_reads.end() && spent < kReadTimeBudget; ++next) {
     if (must_hold(*next)) {
       if (held_end != next) {
         *held_end = std::move(*next);

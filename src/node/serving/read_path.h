@@ -62,7 +62,7 @@ class ReadPath {
   void request_read_index(Instant turn_began);
   void on_read_index(const raft::ReadIndexResult& result);
   // Serves the reads whose read index has been applied. Returns true if it stopped early because
-  // its time budget (kServeTime) ran out.
+  // its time budget (kReadTimeBudget) ran out.
   [[nodiscard]] bool serve_granted();
   // Retries read index requests that got no response, and fails reads whose deadline has passed.
   void tick(Instant now);

@@ -52,7 +52,7 @@ void SpeculativeExecutor::run(state::Yielder* yielder) {
 
 bool SpeculativeExecutor::is_slow() const {
   return std::accumulate(command_times_.begin(), command_times_.end(), Duration()) >=
-         FairQueue::kSlowScript;
+         FairQueue::kSlowScriptThreshold;
 }
 
 SpeculativeExecutor::SpeculativeRange SpeculativeExecutor::speculative_range() const {
@@ -70,7 +70,7 @@ SpeculativeExecutor::SpeculativeRange SpeculativeExecutor::speculative_range() c
 bool SpeculativeExecutor::run_speculative(state::BatchCommand command, size_t ordinal) {
   const Instant now = clock_.now();
   const bool is_first = answers_.empty() && writer_.empty();
-  if (!is_first && (now - started_at_ >= kLongEnough ||
+  if (!is_first && (now - started_at_ >= kBatchTimeBudget ||
                     answer_bytes_ + writer_.bytes() >= limits::kRequestBytesMax / 2)) {
     return false;
   }

@@ -9,7 +9,8 @@
 //
 // Speculative commands at the start of the batch that change nothing are answered like reads, and
 // are not logged. The following commands form the log entry, with each speculative one replaced by
-// its effects. The entry ends early if it is full, or if the speculation has run for kLongEnough.
+// its effects. The entry ends early if it is full, or if the speculation has run for
+// kBatchTimeBudget.
 //
 // Invariants:
 //   1. The machine has applied the leader's whole log, and is unchanged afterwards.
@@ -36,7 +37,7 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
  public:
   // The time budget for executing one batch. Once it is used up, no further speculative command
   // (such as a script) is started. The remaining commands go into the next batch.
-  static constexpr Duration kLongEnough = Duration::millis(100);
+  static constexpr Duration kBatchTimeBudget = Duration::millis(100);
 
   struct SpeculationInput {
     Buffer batch;
@@ -87,7 +88,7 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
 
   [[nodiscard]] SpeculativeRange speculative_range() const;
   // These functions process the next command of the batch. They return false if the log entry is
-  // full or the time budget (kLongEnough) is used up. The entry then ends before this command.
+  // full or the time budget (kBatchTimeBudget) is used up. The entry then ends before this command.
   [[nodiscard]] bool run_speculative(state::BatchCommand command, size_t ordinal);
   [[nodiscard]] bool add(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);

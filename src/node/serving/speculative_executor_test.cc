@@ -430,7 +430,7 @@ TEST_F(SpeculationTest, steady_long_commands_do_not_starve_a_speculative_one) {
 
 TEST_F(SpeculationTest, a_speculative_command_runs_first_when_a_long_command_finishes) {
   (void)hold(leader(), "long");
-  run_for(SpeculativeExecutor::kLongEnough * 2);
+  run_for(SpeculativeExecutor::kBatchTimeBudget * 2);
   Heard next = propose(leader(), "long");
   Heard peek = propose(leader(), "peek");
   tally_control.is_held = false;

@@ -11,11 +11,12 @@ namespace {
 constexpr uint8_t kTimeoutQueryTag = 0xfc;
 
 // A request times out after 10 s, and the script that is running then accounts for at most 5 s. So
-// if scripts are the cause, the finished ones have taken at least kHeavyTime in that window.
-constexpr Duration kHeavyTime = Duration::seconds(4);
+// if scripts are the cause, the finished ones have taken at least kHeavyUsageThreshold in that
+// window.
+constexpr Duration kHeavyUsageThreshold = Duration::seconds(4);
 constexpr Duration kUsageWindow = Duration::seconds(11);
 // If several users send endless scripts, each runs only now and then. This window covers the gaps.
-constexpr Duration kEndlessWindow = Duration::seconds(60);
+constexpr Duration kHeavyUsageWindow = Duration::seconds(60);
 constexpr Duration kSampleLength = Duration::seconds(1);
 // With more samples, the oldest are forgotten early.
 constexpr size_t kUserSamplesMax = 4096;
@@ -53,7 +54,7 @@ void TimePerUser::add(uint32_t user, Duration time, Instant now) {
     }
   }
   const auto is_recent = [now](const UsageSample& sample) {
-    return now - sample.at < kEndlessWindow;
+    return now - sample.at < kHeavyUsageWindow;
   };
   const auto oldest = samples_.begin() + (samples_.size() == kUserSamplesMax ? 1 : 0);
   samples_.erase(samples_.begin(), std::find_if(oldest, samples_.end(), is_recent));
@@ -63,12 +64,12 @@ void TimePerUser::add(uint32_t user, Duration time, Instant now) {
 bool TimePerUser::is_heavy(uint32_t user, Instant now) const {
   Duration sum;
   for (const UsageSample& sample : samples_) {
-    const Duration window = sample.time >= kHeavyTime ? kEndlessWindow : kUsageWindow;
+    const Duration window = sample.time >= kHeavyUsageThreshold ? kHeavyUsageWindow : kUsageWindow;
     if (sample.user == user && now - sample.at < window) {
       sum = sum + sample.time;
     }
   }
-  return sum >= kHeavyTime;
+  return sum >= kHeavyUsageThreshold;
 }
 
 bool TimePerUser::are_others_heavy(uint32_t user, Instant now) const {
@@ -78,7 +79,7 @@ bool TimePerUser::are_others_heavy(uint32_t user, Instant now) const {
       sum = sum + sample.time;
     }
   }
-  return sum >= kHeavyTime;
+  return sum >= kHeavyUsageThreshold;
 }
 
 }  // namespace quorate::node

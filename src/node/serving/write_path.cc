@@ -22,7 +22,7 @@ constexpr Duration kThrottleBurst = Duration::millis(100);
 constexpr int64_t kThrottleMicrosMax = 1'000'000;
 // The leader stops proposing once applying has been behind for this long, which is about three time
 // slices. An ordinary large batch takes less, so replicating and applying still overlap.
-constexpr Duration kBehindMax = Duration::millis(10);
+constexpr Duration kApplyLagTimeMax = Duration::millis(10);
 // Saturation is measured with a leaky bucket of time, which drains in real time. Long commands fill
 // it kSaturationFactor times as fast, so it fills if they take more than a third of the time.
 constexpr int kSaturationFactor = 3;
@@ -84,7 +84,7 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
     // is marked dirty too.
     return WriteStallReason::kLeaderChange;
   }
-  if (behind_since_ <= now - kBehindMax && state_.applied() < log_.commit()) {
+  if (behind_since_ <= now - kApplyLagTimeMax && state_.applied() < log_.commit()) {
     // A logged command cannot be cancelled, so a backlog must stay out of the log. end_slice()
     // marks the group dirty when it has caught up.
     return WriteStallReason::kApplyBacklog;
@@ -249,11 +249,12 @@ void WritePath::propose_expiry(ExpiryDriver& expiry, Instant now) {
     expiry.make_command(time, now, context_.active_level);
   }
   const Buffer& command = expiry.command();
-  if (!command.empty() && (!gate_.is_guarded() ||
-                           gate_.may_propose(CacheGate::EntrySource::kDue, command.view(), now))) {
+  if (!command.empty() &&
+      (!gate_.is_guarded() ||
+       gate_.may_propose(CacheGate::EntrySource::kExpiryCommand, command.view(), now))) {
     const Result<Index> index =
         log_.raft().propose(raft::EntryKind::kCommand, time, expiry.take_command(), now);
-    gate_.on_proposed(CacheGate::EntrySource::kDue, index);
+    gate_.on_proposed(CacheGate::EntrySource::kExpiryCommand, index);
     expiry.on_proposed(index);
     expiry_went_first_ = true;
   }
@@ -321,7 +322,7 @@ void WritePath::end_slice(bool has_more, Instant now) {
   if (since != Instant::never() && proposals_.has_batch()) {
     // If a script stayed behind the waiting writes, its speculative execution would run them too,
     // and so it would wait for each long one twice.
-    must_reorder_ = must_reorder_ || now - since >= SpeculativeExecutor::kLongEnough;
+    must_reorder_ = must_reorder_ || now - since >= SpeculativeExecutor::kBatchTimeBudget;
     scheduler_.mark_dirty();
   }
 }

@@ -29,9 +29,9 @@ class FlushWaitQueue {
   // The longest time that proposals wait for the current flush to end, to form a larger batch
   // (group commit). The wait is limited so that a slow disk on the leader does not block writes: a
   // majority of followers can make an entry durable without the leader's disk.
-  static constexpr Duration kWorthWaiting = Duration::millis(100);
+  static constexpr Duration kBatchingDelayMax = Duration::millis(100);
   // A disk that has not finished a flush after this time counts as hung.
-  static constexpr Duration kHangs = Duration::seconds(1);
+  static constexpr Duration kHungFlushTimeout = Duration::seconds(1);
 
   struct WaitingGroup {
     GroupId group;
@@ -68,13 +68,14 @@ class FlushWaitQueue {
   // True if a group waits for the next flush.
   [[nodiscard]] bool has_waiters() const { return !next_.groups.empty(); }
   [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
-    return started_at_.has_value() && now - *started_at_ < kWorthWaiting;
+    return started_at_.has_value() && now - *started_at_ < kBatchingDelayMax;
   }
   // True if a hung flush blocks a group that the caller cares about. A flush counts as hung after
-  // kHangs. The predicate `matters` selects the relevant groups among those waiting for the disk.
+  // kHungFlushTimeout. The predicate `matters` selects the relevant groups among those waiting for
+  // the disk.
   template <class Matters>
   [[nodiscard]] bool is_hung_for(Instant now, const Matters& matters) const {
-    return started_at_.has_value() && now - *started_at_ >= kHangs &&
+    return started_at_.has_value() && now - *started_at_ >= kHungFlushTimeout &&
            (std::ranges::any_of(in_flush_.groups, matters) ||
             std::ranges::any_of(next_.groups, matters));
   }

@@ -32,9 +32,9 @@ TEST(flushes, batches_stop_waiting_for_a_slow_flush_which_later_counts_as_hung) 
   flushes.add({GroupId(1)});
   const auto any = [](const FlushWaitQueue::WaitingGroup&) { return true; };
   EXPECT_TRUE(flushes.is_worth_waiting_for(Instant()));
-  EXPECT_FALSE(flushes.is_worth_waiting_for(Instant() + FlushWaitQueue::kWorthWaiting));
-  EXPECT_FALSE(flushes.is_hung_for(Instant() + FlushWaitQueue::kWorthWaiting, any));
-  EXPECT_TRUE(flushes.is_hung_for(Instant() + FlushWaitQueue::kHangs, any));
+  EXPECT_FALSE(flushes.is_worth_waiting_for(Instant() + FlushWaitQueue::kBatchingDelayMax));
+  EXPECT_FALSE(flushes.is_hung_for(Instant() + FlushWaitQueue::kBatchingDelayMax, any));
+  EXPECT_TRUE(flushes.is_hung_for(Instant() + FlushWaitQueue::kHungFlushTimeout, any));
 }
 
 TEST(flush_times, only_many_recent_slow_flushes_make_a_disk_slow) {

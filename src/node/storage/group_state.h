@@ -53,7 +53,7 @@ class GroupClock {
       return stamp_;
     }
     const Duration elapsed = now - observed_at_;
-    return stamp_ + (elapsed - elapsed / env::SlewingClock::kSlewShare);
+    return stamp_ + (elapsed - elapsed / env::SlewingClock::kSlewRateDivisor);
   }
 
   Stamp stamp_;

@@ -20,8 +20,8 @@ struct FileCopyNames {
 
 // The two copies of the identity file, in the order in which they are written. So the first
 // readable copy is the newest.
-constexpr FileCopyNames kCopies[] = {{"identity", "identity.new"},
-                                     {"identity.copy", "identity.copy.new"}};
+constexpr FileCopyNames kIdentityFiles[] = {{"identity", "identity.new"},
+                                            {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
 constexpr uint8_t kIdentityVersion = 16;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
@@ -127,7 +127,7 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
   Status damage;
   std::string intact_copy;
   bool stale = false;  // a copy is missing, damaged, or older than the first good one
-  for (const FileCopyNames& copy : kCopies) {
+  for (const FileCopyNames& copy : kIdentityFiles) {
     auto bytes = wal::read_with_retries([&] { return read_copy(disk, copy); });
     if (bytes.status().reason() == Reason::kOutOfDescriptors) {
       return bytes.status();
@@ -171,7 +171,7 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
 
 Status store_identity(env::Disk& disk, const Identity& identity) {
   const std::string bytes = encode(identity);
-  for (const FileCopyNames& copy : kCopies) {
+  for (const FileCopyNames& copy : kIdentityFiles) {
     RETURN_IF_ERROR(write_copy(disk, copy, bytes));
   }
   return Status::success();
@@ -200,7 +200,7 @@ namespace {
 constexpr const char* kName = "clock";
 constexpr uint32_t kClockMagic = 0x51434c4b;  // "KLCQ"
 constexpr size_t kClockBytes = 24;
-constexpr Duration kWorthWriting = Duration::millis(100);
+constexpr Duration kDriftToPersistMin = Duration::millis(100);
 
 std::string encode_clock(uint64_t boot_id, Duration offset) {
   std::string bytes;
@@ -340,8 +340,8 @@ std::optional<Duration> ClockFile::load() {
 }
 
 void ClockFile::save(Duration offset) {
-  const Duration drift = saved_.has_value() ? offset - *saved_ : kWorthWriting;
-  if (boot_id_ == 0 || (drift < kWorthWriting && drift > Duration() - kWorthWriting)) {
+  const Duration drift = saved_.has_value() ? offset - *saved_ : kDriftToPersistMin;
+  if (boot_id_ == 0 || (drift < kDriftToPersistMin && drift > Duration() - kDriftToPersistMin)) {
     return;
   }
   const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kCreate);
@@ -369,7 +369,7 @@ void SnapshotWriteThrottle::on_snapshot_written(uint64_t bytes, Instant now) {
 }
 
 uint64_t SnapshotWriteThrottle::write_rate_max(Instant now) const {
-  if (behind_.empty() || now - written_at_ >= kStalledAfter) {
+  if (behind_.empty() || now - written_at_ >= kSnapshotStallTimeout) {
     return 0;
   }
   return bytes_per_second_ / (2 * behind_.size());

@@ -97,7 +97,7 @@ class SnapshotWriteThrottle {
  public:
   // If snapshots have made no progress for this long, writes are no longer throttled. This node's
   // disk may be hung, and must not block writes that the other nodes could commit.
-  static constexpr Duration kStalledAfter = Duration::seconds(2);
+  static constexpr Duration kSnapshotStallTimeout = Duration::seconds(2);
 
   void set_behind(GroupId group, bool is_behind);
   void on_snapshot_begun(Instant now) {

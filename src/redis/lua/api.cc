@@ -416,7 +416,7 @@ void unpack_named_arguments(lua_State* lua) {
     int type;
     std::string_view error;
   };
-  static constexpr NamedArgument kNamed[] = {
+  static constexpr NamedArgument kNamedArguments[] = {
       {"function_name", LUA_TSTRING,
        "ERR function_name argument given to redis.register_function must be a string"},
       {"callback", LUA_TFUNCTION,
@@ -438,13 +438,14 @@ void unpack_named_arguments(lua_State* lua) {
                      "ERR named argument key given to redis.register_function is not a string");
     const std::string_view key = text_at(lua, -2);
     const NamedArgument* const named = std::ranges::find_if(
-        kNamed, [&](const NamedArgument& each) { return equals_ignore_case(key, each.name); });
-    require_or_raise(lua, named != std::end(kNamed),
+        kNamedArguments,
+        [&](const NamedArgument& each) { return equals_ignore_case(key, each.name); });
+    require_or_raise(lua, named != std::end(kNamedArguments),
                      "ERR unknown argument given to redis.register_function");
     require_or_raise(lua,
                      named->type == (lua_isstring(lua, -1) != 0 ? LUA_TSTRING : lua_type(lua, -1)),
                      named->error);
-    lua_replace(lua, kName + static_cast<int>(named - kNamed));
+    lua_replace(lua, kName + static_cast<int>(named - kNamedArguments));
   }
   require_or_raise(lua, !lua_isnil(lua, kName),
                    "ERR redis.register_function must get a function name argument");

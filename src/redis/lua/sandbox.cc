@@ -34,7 +34,7 @@ constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
 // points, which are the periodic checks of whether a script should yield.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;
 
-constexpr char kKeysCollide[] =
+constexpr char kHashCollisionError[] =
     "ERR thousands of keys in a table of the script have the same hash; it has changed nothing";
 // The hash part of a table in Lua 5.1 is an array of 2^n nodes. Each has a value, a key, and a
 // pointer to the next node of its collision chain.
@@ -174,7 +174,7 @@ void Sandbox::check_hash_collisions() {
         std::memcpy(&node, nodes.data() + node + kNextNodeOffset, sizeof(node));
         charge_ticks();
         if (++steps > kRehashStepsMax) {
-          abort_script(Outcome::kDone, kKeysCollide);
+          abort_script(Outcome::kDone, kHashCollisionError);
         }
       }
     }

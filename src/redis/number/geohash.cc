@@ -170,10 +170,10 @@ std::vector<std::pair<Score, Score>> GeoArea::covering_ranges() const {
   }
   const GeohashAxis columns{kLongitudeMax, level};
   const GeohashAxis rows{kLatitudeMax, level};
-  constexpr std::pair<int, int> kWays[] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
-                                           {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
+  constexpr std::pair<int, int> kNeighborOffsets[] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
+                                                      {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
   std::vector<std::pair<Score, Score>> ranges;
-  for (const auto& [right, up] : kWays) {
+  for (const auto& [right, up] : kNeighborOffsets) {
     const auto cell = static_cast<int64_t>(
         interleaved(columns.neighbor_of(columns.strip_of(center.longitude), right),
                     rows.neighbor_of(rows.strip_of(center.latitude), up)));

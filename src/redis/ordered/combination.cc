@@ -191,14 +191,14 @@ std::optional<std::string_view> SetOperation::WeightedInput::find(Call& call,
 // Thousands of small sets do not fit into the CPU cache, but a lookup in one is charged only a
 // single step. So this loads the next row of a later set, and then the bytes that it points to.
 void SetOperation::prefetch_after(size_t source) const {
-  constexpr size_t kDistance = 8;
+  constexpr size_t kPrefetchDistance = 8;
   const auto next_row = [this](size_t at) {
     const bool has_row =
         at < sources_.size() && sources_[at].unread && !sources_[at].unread->empty();
     return has_row ? sources_[at].unread->data() : nullptr;
   };
-  state::prefetch_address(next_row(source + 2 * kDistance));
-  if (const auto* const row = next_row(source + kDistance)) {
+  state::prefetch_address(next_row(source + 2 * kPrefetchDistance));
+  if (const auto* const row = next_row(source + kPrefetchDistance)) {
     state::prefetch_address(row->name.data());
   }
 }

@@ -146,7 +146,7 @@ EntryId XreadCommand::read_position(size_t index) const {
                   "<group> <consumer> option.");
     if (call_.is_keyword(call_.size() - keys_.size() + index, "+")) {
       const EntryId newest = stream.id_at(SequenceSide::kLast);
-      if (newest == kLeastId) {
+      if (newest == kSmallestId) {
         return stream.last_id;
       }
       return newest.previous();
@@ -368,7 +368,7 @@ bool XreadCommand::redeliver_pending(const Stream& stream, const ConsumerGroup& 
     if (fits) {
       group.assign(id, {std::string(consumer_), call_.now().millis(),
                         group.find(id).value().deliveries + 1});
-    } else if (!is_found && allowance_.try_add(StreamEntry::kBareReplyBytes)) {
+    } else if (!is_found && allowance_.try_add(StreamEntry::kEmptyEntryReplyBytes)) {
       call_.reply.array(2);
       call_.reply.bulk(id.text());
       call_.reply.null_array();
@@ -550,8 +550,8 @@ void xpending(Call& call) {
   const size_t range_at = call.is_keyword(3, "idle") ? 5 : 3;
   const int64_t idle_millis_min = call.is_keyword(3, "idle") ? call.integer(4) : 0;
   const int64_t max = has_range ? call.integer(range_at + 2) : 0;
-  const EntryId first = has_range ? bound_of(call[range_at], SequenceSide::kFirst) : kLeastId;
-  const EntryId last = has_range ? bound_of(call[range_at + 1], SequenceSide::kLast) : kLeastId;
+  const EntryId first = has_range ? bound_of(call[range_at], SequenceSide::kFirst) : kSmallestId;
+  const EntryId last = has_range ? bound_of(call[range_at + 1], SequenceSide::kLast) : kSmallestId;
   Stream stream(call, call[1]);
   const ConsumerGroup group(stream, call[2]);
   require_key_and_group(group, call[1], call[2]);
@@ -633,7 +633,7 @@ void xautoclaim(Call& call) {
   }
   claim.save();
   call.reply.array(3);
-  call.reply.bulk((at.valid() ? EntryId::of_row(at.name()) : kLeastId).text());
+  call.reply.bulk((at.valid() ? EntryId::of_row(at.name()) : kSmallestId).text());
   claim.write(claim.claimed, !only_ids);
   claim.write(claim.deleted, false);
 }

@@ -339,7 +339,7 @@ void georadius_keys(Arguments arguments, KeyUses& uses) {
   }
 }
 
-constexpr uint32_t kMeasures = kReadOnly | kSpeculative;
+constexpr uint32_t kGeoReadFlags = kReadOnly | kSpeculative;
 
 constexpr Command kGeoCommands[] = {
     {"geoadd", -5, kStore | kBlind, kOneKey, "geo", "3.2.0", kLevel1,
@@ -348,9 +348,9 @@ constexpr Command kGeoCommands[] = {
      "Returns the longitude and latitude of members of a geospatial index.", geopos},
     {"geohash", -2, kReadOnly, kOneKey, "geo", "3.2.0", kLevel1,
      "Returns the positions of members of a geospatial index as geohash strings.", geohash},
-    {"geodist", -4, kMeasures, kOneKey, "geo", "3.2.0", kLevel1,
+    {"geodist", -4, kGeoReadFlags, kOneKey, "geo", "3.2.0", kLevel1,
      "Computes how far apart two members of a geospatial index are.", geodist},
-    {"geosearch", -7, kMeasures, kOneKey, "geo", "6.2.0", kLevel1,
+    {"geosearch", -7, kGeoReadFlags, kOneKey, "geo", "6.2.0", kLevel1,
      "Returns the members of a geospatial index that lie within a circle or a box.",
      geosearch<GeoSearch::kByOptions>},
     {"geosearchstore", -8, kStore | kBlind | kSpeculative, kTargetAndSource, "geo", "6.2.0",
@@ -364,7 +364,7 @@ constexpr Command kGeoCommands[] = {
      kLevel1,
      "Returns or stores the members of a geospatial index within a radius of a point.",
      geosearch<GeoSearch::kAroundPlace>},
-    {"georadius_ro", -6, kMeasures, kOneKey, "geo", "3.2.10", kLevel1,
+    {"georadius_ro", -6, kGeoReadFlags, kOneKey, "geo", "3.2.10", kLevel1,
      "Returns the members of a geospatial index within a radius of a point.",
      geosearch<GeoSearch::kAroundPlace>},
     {"georadiusbymember",
@@ -376,7 +376,7 @@ constexpr Command kGeoCommands[] = {
      kLevel1,
      "Returns or stores the members of a geospatial index within a radius of a member.",
      geosearch<GeoSearch::kAroundMember>},
-    {"georadiusbymember_ro", -5, kMeasures, kOneKey, "geo", "3.2.10", kLevel1,
+    {"georadiusbymember_ro", -5, kGeoReadFlags, kOneKey, "geo", "3.2.10", kLevel1,
      "Returns the members of a geospatial index within a radius of a member.",
      geosearch<GeoSearch::kAroundMember>},
     {"_geostore", -3, kStore | kBlind | kInternal, kOneKey, "geo", "7.0.0", kLevel1,

@@ -11,9 +11,9 @@ namespace {
 int64_t checked_timeout(int64_t millis) {
   // A timeout that is practically infinite: about 35 years. It can still be added to a time in
   // nanoseconds without overflow.
-  constexpr int64_t kForEverMillis = int64_t{1} << 40;
+  constexpr int64_t kInfiniteTimeoutMillis = int64_t{1} << 40;
   Call::require(millis >= 0, "ERR timeout is negative");
-  return std::min(millis, kForEverMillis);
+  return std::min(millis, kInfiniteTimeoutMillis);
 }
 
 }  // namespace

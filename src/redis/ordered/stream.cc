@@ -122,7 +122,7 @@ EntryId id_of(std::string_view text, uint64_t sequence) {
 
 EntryId id_or_bound_of(std::string_view text, uint64_t sequence) {
   if (text == "-") {
-    return kLeastId;
+    return kSmallestId;
   }
   if (text == "+") {
     return kLargestId;
@@ -140,7 +140,7 @@ EntryId bound_of(std::string_view text, SequenceSide side) {
     Call::require(id != kLargestId, "ERR invalid start ID for the interval");
     return id.next();
   }
-  Call::require(id != kLeastId, "ERR invalid end ID for the interval");
+  Call::require(id != kSmallestId, "ERR invalid end ID for the interval");
   return id.previous();
 }
 
@@ -313,7 +313,7 @@ void Stream::save_changes() {
 
 EntryId Stream::id_at(SequenceSide end) const {
   if (count == 0) {
-    return kLeastId;
+    return kSmallestId;
   }
   if (end == SequenceSide::kLast) {
     if (last_block_.empty()) {
@@ -327,7 +327,7 @@ EntryId Stream::id_at(SequenceSide end) const {
 }
 
 bool Stream::has_gaps_from(EntryId id) const {
-  return count > 0 && max_deleted_id != kLeastId && id <= max_deleted_id &&
+  return count > 0 && max_deleted_id != kSmallestId && id <= max_deleted_id &&
          id_at(SequenceSide::kFirst) <= max_deleted_id;
 }
 
@@ -375,7 +375,7 @@ void Stream::for_each(EntryId first, EntryId last, SequenceSide from,
 }
 
 size_t StreamEntry::reply_bytes() const {
-  size_t bytes = kBareReplyBytes;
+  size_t bytes = kEmptyEntryReplyBytes;
   for (const std::string_view strings : {names, values}) {
     for (Reader reader(strings); reader.remaining() > 0;) {
       bytes += bulk_bytes(reader.bytes());
@@ -521,7 +521,7 @@ uint64_t ConsumerGroup::remove(std::string_view consumer) {
     // A search for each index row could exceed the budget. The next CLAIM rebuilds the index.
     if (indexed_until_.has_value() && count > 0) {
       idle_index().clear();
-      indexed_until_ = kLeastId;
+      indexed_until_ = kSmallestId;
       save();
     }
   } else {
@@ -596,7 +596,7 @@ bool ConsumerGroup::build_idle_index(const WorkAllowance& work) {
     return true;
   }
   const CollectionRows index = idle_index();
-  indexed_until_ = indexed_until_.value_or(kLeastId);
+  indexed_until_ = indexed_until_.value_or(kSmallestId);
   CollectionRows::Cursor at = pending.at_or_after(indexed_until_->row());
   for (; at.valid() && !work.is_used_up(); at.next()) {
     const EntryId id = EntryId::of_row(at.name());

@@ -59,12 +59,12 @@ struct EntryId {
   [[nodiscard]] static EntryId of_row(std::string_view name);
   [[nodiscard]] std::string text() const;
   [[nodiscard]] std::string row() const;
-  // The adjacent ids. They wrap around, so the id after kLargestId is kLeastId.
+  // The adjacent ids. They wrap around, so the id after kLargestId is kSmallestId.
   [[nodiscard]] EntryId next() const { return {millis + (sequence == UINT64_MAX), sequence + 1}; }
   [[nodiscard]] EntryId previous() const { return {millis - (sequence == 0), sequence - 1}; }
   auto operator<=>(const EntryId&) const = default;
 };
-inline constexpr EntryId kLeastId = {};
+inline constexpr EntryId kSmallestId = {};
 inline constexpr EntryId kLargestId = {UINT64_MAX, UINT64_MAX};
 
 // Parses an id like EntryId::parse(), but fails the command if the text is not a valid id.
@@ -82,7 +82,7 @@ struct StreamEntry {
   std::string_view values;
 
   // An upper bound for the size of an entry without fields in a reply: its id and two headers.
-  static constexpr size_t kBareReplyBytes = 64;
+  static constexpr size_t kEmptyEntryReplyBytes = 64;
   // Returns an upper bound for the size of this entry in a reply.
   [[nodiscard]] size_t reply_bytes() const;
 };
@@ -124,7 +124,7 @@ class Stream : public Collection {
   // encode the stream's own members, such as `last_id`.
   void save_changes();
 
-  // Returns the id of the first or last entry, or kLeastId if the stream is empty.
+  // Returns the id of the first or last entry, or kSmallestId if the stream is empty.
   [[nodiscard]] EntryId id_at(SequenceSide end) const;
   // True if the stream has a gap at or after `id`. A gap is an entry that was deleted with XDEL and
   // is newer than the stream's first entry. A gap makes a consumer group's entries-read counter

@@ -63,7 +63,7 @@ class PendingMerge {
  public:
   explicit PendingMerge(std::span<const ConsumerGroup> groups) : groups_(groups) {
     for (const ConsumerGroup& group : groups) {
-      queue_.emplace(kLeastId, cursors_.size());
+      queue_.emplace(kSmallestId, cursors_.size());
       cursors_.push_back(group.pending.first());
     }
   }
@@ -123,10 +123,10 @@ class TrimOptions {
   uint64_t run(Call& call, Stream& stream) const;
 
  private:
-  static constexpr uint64_t kRoughCountMax = 10'000;
+  static constexpr uint64_t kApproximateTrimLimit = 10'000;
 
   uint64_t run_with_policy(Call& call, Stream& stream, uint64_t max) const;
-  [[nodiscard]] bool is_by_id() const { return min_id_ != kLeastId; }
+  [[nodiscard]] bool is_by_id() const { return min_id_ != kSmallestId; }
   [[nodiscard]] bool may_stop_early() const { return is_approximate_ && limit_ != 0; }
 
   bool is_given_ = false;
@@ -182,7 +182,7 @@ void TrimOptions::check(bool is_required) const {
 uint64_t TrimOptions::run(Call& call, Stream& stream) const {
   uint64_t max = is_by_id() ? stream.count : stream.count - std::min(stream.count, count_max_);
   if (may_stop_early()) {
-    max = std::min(max, limit_.value_or(kRoughCountMax));
+    max = std::min(max, limit_.value_or(kApproximateTrimLimit));
   }
   if (max > 0 && policy_.value_or(ReferencePolicy::kKeep) != ReferencePolicy::kKeep) {
     return run_with_policy(call, stream, max);
@@ -255,7 +255,7 @@ void xadd(Call& call) {
   if (at + 2 >= call.size() || (call.size() - at) % 2 == 0) {
     Call::fail(wrong_arity(call.command.name));
   }
-  Call::require(!has_sequence || id != kLeastId,
+  Call::require(!has_sequence || id != kSmallestId,
                 "ERR The ID specified in XADD must be greater than 0-0");
   Stream stream(call, call[1]);
   if (!stream.found() && !creates) {
@@ -418,7 +418,7 @@ void xsetid(Call& call) {
       "ERR The entries_added specified in XSETID is smaller than the target stream length");
   stream.last_id = id;
   stream.entries_added = added.value_or(stream.entries_added);
-  if (deleted != kLeastId) {
+  if (deleted != kSmallestId) {
     stream.max_deleted_id = deleted;
   }
   finish_stream(call, stream, "xsetid");
@@ -601,7 +601,7 @@ void write_full_group(Call& call, Stream& stream, std::string_view name, uint64_
 }
 
 void xinfo_stream(Call& call) {
-  constexpr int64_t kUsualCount = 10;
+  constexpr int64_t kXinfoDefaultCount = 10;
   Stream stream(call, call[2]);
   Call::require(stream.found(), kNoSuchKey);
   const bool is_full = call.is_keyword(3, "full");
@@ -613,9 +613,9 @@ void xinfo_stream(Call& call) {
     words = 4;
   }
   require_syntax(call, call.size() == words);
-  const int64_t count = has_count ? call.integer(5) : kUsualCount;
+  const int64_t count = has_count ? call.integer(5) : kXinfoDefaultCount;
   const uint64_t max =
-      count == 0 ? UINT64_MAX : static_cast<uint64_t>(count < 0 ? kUsualCount : count);
+      count == 0 ? UINT64_MAX : static_cast<uint64_t>(count < 0 ? kXinfoDefaultCount : count);
   ReplyWriter& reply = call.reply;
   reply.map(is_full ? 9 : 10);
   reply.field("length", stream.count);
@@ -628,7 +628,7 @@ void xinfo_stream(Call& call) {
   reply.field("recorded-first-entry-id", stream.id_at(SequenceSide::kFirst).text());
   if (is_full) {
     reply.bulk("entries");
-    stream.write_entries(kLeastId, kLargestId, max);
+    stream.write_entries(kSmallestId, kLargestId, max);
     reply.bulk("groups");
     return write_rows(call, stream.groups, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
       write_full_group(call, stream, at.name(), max);

@@ -80,26 +80,28 @@ struct FieldListParser {
 // The arguments of HGETEX and HSETEX.
 struct FieldExpiryOptions : FieldListParser {
   FieldExpiryOptions(const Call& call, bool is_set) {
-    constexpr std::array<std::string_view, 4> kTimes = {"ex", "px", "exat", "pxat"};
+    constexpr std::array<std::string_view, 4> kExpiryKeywords = {"ex", "px", "exat", "pxat"};
     for (size_t at = 2; at < call.size(); ++at) {
-      const auto time =
-          std::ranges::find_if(kTimes, [&](auto each) { return call.is_keyword(at, each); });
+      const auto time = std::ranges::find_if(kExpiryKeywords,
+                                             [&](auto each) { return call.is_keyword(at, each); });
       if (call.is_keyword(at, "fields")) {
         at = read(call, at, is_set ? 2 : 1, "ERR invalid number of fields");
       } else if (is_set && (call.is_keyword(at, "fnx") || call.is_keyword(at, "fxx"))) {
         Call::require(!must_exist.has_value(),
                       "ERR Only one of FXX or FNX arguments can be specified");
         must_exist = call.is_keyword(at, "fxx");
-      } else if (time == kTimes.end() && !call.is_keyword(at, is_set ? "keepttl" : "persist")) {
+      } else if (time == kExpiryKeywords.end() &&
+                 !call.is_keyword(at, is_set ? "keepttl" : "persist")) {
         fail_as_unknown(call[at]);
       } else if (expiry.has_value() || is_keep_or_persist) {
         Call::fail(std::string("ERR Only one of EX, PX, EXAT, PXAT or ") +
                    (is_set ? "KEEPTTL" : "PERSIST") + " arguments can be specified");
-      } else if (time == kTimes.end()) {
+      } else if (time == kExpiryKeywords.end()) {
         is_keep_or_persist = true;
       } else {
         Call::require(++at < call.size(), "ERR missing expire time");
-        expiry = parse_field_expiry(call, at, static_cast<ExpiryFormat>(time - kTimes.begin()));
+        expiry =
+            parse_field_expiry(call, at, static_cast<ExpiryFormat>(time - kExpiryKeywords.begin()));
       }
     }
     Call::require(!words.empty(), "ERR missing FIELDS argument");

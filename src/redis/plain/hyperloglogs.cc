@@ -43,19 +43,19 @@ constexpr char kCorruptedSketch[] = "INVALIDOBJ Corrupted HLL object detected";
 
 // MurmurHash64A with Redis's seed.
 uint64_t murmur(std::string_view bytes) {
-  constexpr uint64_t kFactor = 0xc6a4a7935bd1e995;
+  constexpr uint64_t kMurmurMultiplier = 0xc6a4a7935bd1e995;
   const auto fold = [](uint64_t number) { return number ^ number >> 47; };
-  uint64_t hash = 0xadc83b19 ^ bytes.size() * kFactor;
+  uint64_t hash = 0xadc83b19 ^ bytes.size() * kMurmurMultiplier;
   Reader reader(bytes);
   while (reader.remaining() >= sizeof(uint64_t)) {
-    hash = (hash ^ fold(reader.u64() * kFactor) * kFactor) * kFactor;
+    hash = (hash ^ fold(reader.u64() * kMurmurMultiplier) * kMurmurMultiplier) * kMurmurMultiplier;
   }
   if (const std::string_view rest = reader.rest(); !rest.empty()) {
     uint64_t last = 0;
     std::memcpy(&last, rest.data(), rest.size());
-    hash = (hash ^ last) * kFactor;
+    hash = (hash ^ last) * kMurmurMultiplier;
   }
-  return fold(fold(hash) * kFactor);
+  return fold(fold(hash) * kMurmurMultiplier);
 }
 
 struct HllRegister {

@@ -241,9 +241,9 @@ bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey
   std::string start_key = prefix + std::string(first);
   state::Table::Cursor at = view.table().at_or_after(start_key);
   // Each lookup is a cache miss in a large table. A second cursor runs ahead and prefetches them.
-  constexpr size_t kKeysAhead = 4;
+  constexpr size_t kPrefetchAheadKeys = 4;
   state::Table::Cursor ahead = at;
-  for (size_t wanted = kKeysAhead; at.valid() && at.key().starts_with(prefix); ++wanted) {
+  for (size_t wanted = kPrefetchAheadKeys; at.valid() && at.key().starts_with(prefix); ++wanted) {
     for (; wanted > 0 && ahead.valid() && ahead.key().starts_with(prefix); --wanted, ahead.next()) {
       (void)view.table().prefetch(ahead.key());
     }
@@ -336,8 +336,8 @@ void flush(Call& call) {
 }
 
 constexpr KeyPositions kSecondKey = {2, 2, 1};
-constexpr KeyPositions kRenamed = {1, 2, 1, source_and_target<kReadWrite>};
-constexpr uint32_t kQuickBlind = kWrite | kFast | kBlind;
+constexpr KeyPositions kRenameKeys = {1, 2, 1, source_and_target<kReadWrite>};
+constexpr uint32_t kFastBlindWriteFlags = kWrite | kFast | kBlind;
 
 constexpr Command kObjectCommands[] = {
     {"encoding", 3, kReadOnly, kSecondKey, "generic", "2.2.3", kLevel1,
@@ -362,23 +362,23 @@ constexpr Command kMemoryCommands[] = {
 constexpr Command kKeyCommands[] = {
     {"del", -2, kWrite | kBlind, kEachKey.with_copy_estimator(nothing_copied), "generic", "1.0.0",
      kLevel1, "Deletes keys.", del},
-    {"unlink", -2, kQuickBlind, kEachKey.with_copy_estimator(nothing_copied), "generic", "4.0.0",
-     kLevel1, "Deletes keys.", del},
+    {"unlink", -2, kFastBlindWriteFlags, kEachKey.with_copy_estimator(nothing_copied), "generic",
+     "4.0.0", kLevel1, "Deletes keys.", del},
     {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", kLevel1,
      "Returns how many of the given keys exist.", exists},
     {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", kLevel1,
      "Returns how many of the given keys exist, like EXISTS.", exists},
     {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1, "Returns the type of a key.",
      key_type},
-    {"expire", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "1.0.0",
-     kLevel1, "Sets the TTL of a key in seconds.", expire<ExpiryFormat::kEx>},
-    {"pexpire", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "2.6.0",
-     kLevel1, "Sets the TTL of a key in milliseconds.", expire<ExpiryFormat::kPx>},
-    {"expireat", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "1.2.0",
-     kLevel1, "Sets the expiry time of a key, as a Unix time in seconds.",
+    {"expire", -3, kFastBlindWriteFlags, kOneKey.with_copy_estimator(nothing_copied), "generic",
+     "1.0.0", kLevel1, "Sets the TTL of a key in seconds.", expire<ExpiryFormat::kEx>},
+    {"pexpire", -3, kFastBlindWriteFlags, kOneKey.with_copy_estimator(nothing_copied), "generic",
+     "2.6.0", kLevel1, "Sets the TTL of a key in milliseconds.", expire<ExpiryFormat::kPx>},
+    {"expireat", -3, kFastBlindWriteFlags, kOneKey.with_copy_estimator(nothing_copied), "generic",
+     "1.2.0", kLevel1, "Sets the expiry time of a key, as a Unix time in seconds.",
      expire<ExpiryFormat::kExAt>},
-    {"pexpireat", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "2.6.0",
-     kLevel1, "Sets the expiry time of a key, as a Unix time in milliseconds.",
+    {"pexpireat", -3, kFastBlindWriteFlags, kOneKey.with_copy_estimator(nothing_copied), "generic",
+     "2.6.0", kLevel1, "Sets the expiry time of a key, as a Unix time in milliseconds.",
      expire<ExpiryFormat::kPxAt>},
     {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1,
      "Returns the seconds until a key expires.", ttl<ExpiryFormat::kEx>},
@@ -388,11 +388,11 @@ constexpr Command kKeyCommands[] = {
      "Returns the Unix time of a key's expiry in seconds.", ttl<ExpiryFormat::kExAt>},
     {"pexpiretime", 2, kReadFast, kOneKey, "generic", "7.0.0", kLevel1,
      "Returns the Unix time of a key's expiry in milliseconds.", ttl<ExpiryFormat::kPxAt>},
-    {"persist", 2, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "2.2.0",
-     kLevel1, "Removes a key's expiry.", persist},
-    {"rename", 3, kWrite, kRenamed.using_reserve(), "generic", "1.0.0", kLevel1, "Renames a key.",
-     rename_key<true>},
-    {"renamenx", 3, kWrite | kFast, kRenamed.using_reserve(), "generic", "1.0.0", kLevel1,
+    {"persist", 2, kFastBlindWriteFlags, kOneKey.with_copy_estimator(nothing_copied), "generic",
+     "2.2.0", kLevel1, "Removes a key's expiry.", persist},
+    {"rename", 3, kWrite, kRenameKeys.using_reserve(), "generic", "1.0.0", kLevel1,
+     "Renames a key.", rename_key<true>},
+    {"renamenx", 3, kWrite | kFast, kRenameKeys.using_reserve(), "generic", "1.0.0", kLevel1,
      "Renames a key, only if no key with the new name exists.", rename_key<false>},
     {"move", 3, kWrite | kFast, kOneKey, "generic", "1.0.0", kLevel1,
      "Moves a key to another database.", move_key},

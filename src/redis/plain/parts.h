@@ -57,7 +57,7 @@ struct IndexRange {
 // value is not a number, the command fails with `error`.
 using Value = std::optional<std::string_view>;
 [[nodiscard]] int64_t add_integer(Value value, int64_t delta,
-                                  std::string_view error = state::kNotWhole);
+                                  std::string_view error = state::kNotAnIntegerError);
 [[nodiscard]] std::string add_decimal(Call& call, Value value, std::string_view delta,
                                       std::string_view error);
 // Parses a decimal number. Returns nullopt for an infinity. Fails with `error` if the text is not a

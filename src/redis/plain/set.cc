@@ -219,7 +219,7 @@ void store_combined(Call& call) {
 
 void sintercard(Call& call) {
   constexpr char kNoKeys[] = "ERR numkeys should be greater than 0";
-  constexpr char kNegative[] = "ERR LIMIT can't be negative";
+  constexpr char kNegativeLimitError[] = "ERR LIMIT can't be negative";
   const int64_t given = call.integer(1, kNoKeys);
   Call::require(given > 0, kNoKeys);
   const auto keys = static_cast<size_t>(given);
@@ -227,8 +227,8 @@ void sintercard(Call& call) {
   int64_t limit = 0;
   for (size_t at = 2 + keys; at < call.size(); at += 2) {
     Call::require(call.is_keyword(at, "limit"), kSyntaxError);
-    limit = call.integer(at + 1, kNegative);
-    Call::require(limit >= 0, kNegative);
+    limit = call.integer(at + 1, kNegativeLimitError);
+    Call::require(limit >= 0, kNegativeLimitError);
   }
   int64_t count = 0;
   intersect(call, call.arguments.subspan(2, keys), [&](auto) { return ++count != limit; });
@@ -361,7 +361,7 @@ void sscan(Call& call) {
   }
 }
 
-constexpr KeyPositions kSetFromSets = {1, -1, 1, target_and_sources<1>};
+constexpr KeyPositions kTargetAndSourceSets = {1, -1, 1, target_and_sources<1>};
 
 constexpr Command kSetCommands[] = {
     {"sadd", -3, kStoreFast | kBlind, kOneKey, "set", "1.0.0", kLevel1, "Adds members to a set.",
@@ -391,11 +391,11 @@ constexpr Command kSetCommands[] = {
      write_combined<unite>},
     {"sdiff", -2, kReadOnly, kEachKey, "set", "1.0.0", kLevel1, "Returns the difference of sets.",
      write_combined<subtract>},
-    {"sinterstore", -3, kStore, kSetFromSets, "set", "1.0.0", kLevel1,
+    {"sinterstore", -3, kStore, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
      "Stores the intersection of sets.", store_combined<intersect>},
-    {"sunionstore", -3, kStore, kSetFromSets, "set", "1.0.0", kLevel1, "Stores the union of sets.",
-     store_combined<unite>},
-    {"sdiffstore", -3, kStore, kSetFromSets, "set", "1.0.0", kLevel1,
+    {"sunionstore", -3, kStore, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
+     "Stores the union of sets.", store_combined<unite>},
+    {"sdiffstore", -3, kStore, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
      "Stores the difference of sets.", store_combined<subtract>},
     {"sintercard", -3, kReadOnly, KeyPositions{.find = keys_of_sintercard}, "set", "7.0.0", kLevel1,
      "Returns the number of members in the intersection of sets.", sintercard},

@@ -110,7 +110,7 @@ struct SetOptions {
 };
 
 SetOptions set_options(const Call& call, SetSyntax syntax, size_t first) {
-  constexpr std::array<std::string_view, 4> kTimes = {"ex", "px", "exat", "pxat"};
+  constexpr std::array<std::string_view, 4> kExpiryOptionNames = {"ex", "px", "exat", "pxat"};
   const bool is_set = syntax == SetSyntax::kSet;
   const bool stores = syntax != SetSyntax::kGetex;
   SetOptions options;
@@ -131,13 +131,13 @@ SetOptions set_options(const Call& call, SetSyntax syntax, size_t first) {
     } else if (call.is_keyword(at, stores ? "keepttl" : "persist")) {
       options.is_keep_or_persist = true;
     } else {
-      const auto word =
-          std::ranges::find_if(kTimes, [&](auto each) { return call.is_keyword(at, each); });
-      const auto format = static_cast<ExpiryFormat>(word - kTimes.begin());
+      const auto word = std::ranges::find_if(kExpiryOptionNames,
+                                             [&](auto each) { return call.is_keyword(at, each); });
+      const auto format = static_cast<ExpiryFormat>(word - kExpiryOptionNames.begin());
       options.time_at = ++at;
-      Call::require(
-          word != kTimes.end() && options.time.value_or(format) == format && at < call.size(),
-          kSyntaxError);
+      Call::require(word != kExpiryOptionNames.end() && options.time.value_or(format) == format &&
+                        at < call.size(),
+                    kSyntaxError);
       options.time = format;
     }
   }

@@ -13,7 +13,7 @@ constexpr int kResp3 = 3;
 // Each error counts as this many bytes towards the size limit of a reply. All replicas must compute
 // the same size, but error texts may differ between releases.
 constexpr size_t kErrorWeight = 64;
-constexpr size_t kObservedStepBytes = 256 * 1024;
+constexpr size_t kObserverIntervalBytes = 256 * 1024;
 
 }  // namespace
 
@@ -83,7 +83,7 @@ void ReplyWriter::integer(int64_t value) {
 
 void ReplyWriter::bulk(std::string_view bytes) {
   weight_ += bytes.size();
-  if (observer_ != nullptr && weight_ > observed_weight_ + kObservedStepBytes && !is_full()) {
+  if (observer_ != nullptr && weight_ > observed_weight_ + kObserverIntervalBytes && !is_full()) {
     observed_weight_ = weight_;
     if (!observer_->allow_growth(weight_)) {
       weight_max_ = 0;

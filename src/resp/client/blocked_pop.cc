@@ -20,7 +20,7 @@ constexpr Duration kAckInterval = Duration::millis(250);
 // If a pop's acknowledgement is overdue by more than this, the node's process was probably paused.
 // The client may have timed out meanwhile and never read the reply, so the node puts the popped
 // element back.
-constexpr Duration kPauseThreshold = Duration::seconds(1);
+constexpr Duration kProcessPauseThreshold = Duration::seconds(1);
 // Blocked clients are served in order of arrival, so a new pop first lets the clients that are
 // already waiting wake up. It waits at most this long for that: if the local replica lags further,
 // serving the new client matters more than the order.
@@ -410,7 +410,7 @@ bool UnackedPops::Pop::is_delivered() const {
 }
 
 bool UnackedPops::Pop::must_requeue(Instant now) const {
-  return now > due + kPauseThreshold || !is_delivered();
+  return now > due + kProcessPauseThreshold || !is_delivered();
 }
 
 // Records a pop that this node must acknowledge later, or the Raft group will put its element back.

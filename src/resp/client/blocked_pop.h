@@ -116,9 +116,9 @@ class WaitQueues final : private ChangeFeed::Listener {
   // Returns false if this node has no room for a command with so many keys. A few keys always fit.
   // The limit bounds the memory, and the time for which simultaneous timeouts block the event loop.
   [[nodiscard]] bool has_room(size_t keys) const {
-    constexpr size_t kFewKeys = 64;
+    constexpr size_t kAlwaysAdmittedKeys = 64;
     constexpr size_t kPositionsMax = 500'000;
-    return keys <= kFewKeys || positions_ + keys <= kPositionsMax;
+    return keys <= kAlwaysAdmittedKeys || positions_ + keys <= kPositionsMax;
   }
   // Appends the command to the queue of each key that it reads.
   [[nodiscard]] Positions join(BlockedPop& pop, kv::KeyspaceId keyspace,

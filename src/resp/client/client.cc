@@ -14,7 +14,7 @@ namespace quorate::resp {
 namespace {
 
 // A node may throttle a write that is larger than this, in favour of other clients (pacer.h).
-constexpr size_t kPacedBytes = 1'000'000;
+constexpr size_t kPacingThresholdBytes = 1'000'000;
 // A reply up to this size is sent without checking the node's memory limit for unsent replies.
 constexpr size_t kSmallReplyBytes = 16 * 1024;
 // Limits on the number and length of the error codes in INFO errorstats. They are needed because a
@@ -22,8 +22,8 @@ constexpr size_t kSmallReplyBytes = 16 * 1024;
 constexpr size_t kErrorCodesMax = 128;
 constexpr size_t kErrorCodeBytesMax = 32;
 
-constexpr char kScriptDenial[] = "ERR The user executing the script can't";
-constexpr char kNoRoom[] =
+constexpr char kScriptDeniedPrefix[] = "ERR The user executing the script can't";
+constexpr char kReplyBuffersFullError[] =
     "BUSY the reply buffers of this node are full because clients do not read their replies; try "
     "again";
 constexpr char kCannotBlock[] =
@@ -46,10 +46,10 @@ void run_timed(Client& client, const CommandSpec& spec, Arguments arguments, Rep
 // Frees a large list of keys at the end of a command. An idle connection would otherwise keep up to
 // 24 MB, which no memory limit accounts for.
 struct KeyUsesTrimmer {
-  static constexpr size_t kKeptMax = 1'024;
+  static constexpr size_t kReusedCapacityMax = 1'024;
 
   ~KeyUsesTrimmer() {
-    if (uses.capacity() > kKeptMax) {
+    if (uses.capacity() > kReusedCapacityMax) {
       uses = redis::KeyUses();
     }
   }
@@ -145,7 +145,7 @@ void Client::on_error(std::string_view command, std::string_view text) {
              std::ranges::all_of(code, [](char c) { return (c >= 'A' && c <= 'Z') || c == '_'; })) {
     counts.emplace(code, 1);
   }
-  if (text.starts_with("NOPERM ") || text.starts_with(kScriptDenial)) {
+  if (text.starts_with("NOPERM ") || text.starts_with(kScriptDeniedPrefix)) {
     audit(command.empty() ? last_command() : command, "403");
   }
 }
@@ -368,7 +368,8 @@ std::optional<ReplyTicket> Client::begin_read(size_t expected_bytes) {
 std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                size_t bytes) {
   // A large write runs alone, because later writes could overtake it while the node throttles it.
-  const Ordering ordering = bytes > kPacedBytes ? Ordering::kExclusive : Ordering::kWrites;
+  const Ordering ordering =
+      bytes > kPacingThresholdBytes ? Ordering::kExclusive : Ordering::kWrites;
   if (!may_begin(ordering)) {
     return std::nullopt;
   }
@@ -530,7 +531,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   if (const size_t bytes = out.size() - begin;
       bytes > kSmallReplyBytes && !connection_.has_room_for(is_first_in_order ? 0 : bytes)) {
     out.resize(begin);
-    reply.error(kNoRoom);
+    reply.error(kReplyBuffersFullError);
   }
   ++context_.local_reads;
   if (!is_first_in_order) {
@@ -639,13 +640,14 @@ void Client::block(const redis::Command& command, Arguments arguments, Route rou
   }
 }
 
-void Client::run_in_groups(const std::vector<GroupId>& groups, Arguments words, Answered done) {
+void Client::run_in_groups(const std::vector<GroupId>& groups, Arguments words,
+                           ResponseCallback done) {
   std::string error;
   const redis::Command* const command = redis::find_command(words, error);
   ASSERT(command != nullptr);
   struct FanOut {
     size_t groups_left;
-    Answered done;
+    ResponseCallback done;
     Status failure = {};
     std::string reply = {};
   };
@@ -732,7 +734,7 @@ void Client::start(GroupId group, CommandBatch batch, CommandBatch::Done done) {
 }
 
 // Returns the callback that ends the current command with an encoded reply.
-Client::Answered Client::reply_to(ReplyTicket ticket) {
+Client::ResponseCallback Client::reply_to(ReplyTicket ticket) {
   const NoResponsePolicy policy =
       options_.need_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
   return [this, ticket, policy](const Status& status, std::string_view bytes) {

@@ -45,7 +45,7 @@ enum class NoResponsePolicy : uint8_t { kClose, kReplyWithError };
 
 class Client final : public Session {
  public:
-  using Answered = UniqueFunction<void(const Status&, std::string_view reply)>;
+  using ResponseCallback = UniqueFunction<void(const Status&, std::string_view reply)>;
   // The values that a client sets for itself. Only CLIENT LIST and CLIENT GETNAME read them.
   struct Attributes {
     std::string name;
@@ -166,7 +166,7 @@ class Client final : public Session {
   void start(GroupId group, CommandBatch batch, CommandBatch::Done done);
   // Runs one data command in each of the groups, without checking rights. The reply is the first
   // error, or else the last reply. REQUIRES: no other command of this client is in flight.
-  void run_in_groups(const std::vector<GroupId>& groups, Arguments words, Answered done);
+  void run_in_groups(const std::vector<GroupId>& groups, Arguments words, ResponseCallback done);
   // Completes a command. If the status is ok, `write` writes the reply. Otherwise the client gets
   // an error. Exception: if the cluster did not respond and `policy` is kClose, the connection is
   // closed.
@@ -210,7 +210,7 @@ class Client final : public Session {
   void send_unbatched(const CommandTable::Entry& entry, Arguments arguments, Route route);
   void block(const redis::Command& command, Arguments arguments, Route route);
   void stop_scripts(ReplyTicket ticket);
-  [[nodiscard]] Answered reply_to(ReplyTicket ticket);
+  [[nodiscard]] ResponseCallback reply_to(ReplyTicket ticket);
   [[nodiscard]] Pipeline& pipeline_of(GroupId group);
 
   Context& context_;

@@ -12,8 +12,8 @@
 namespace quorate::resp {
 namespace {
 
-constexpr size_t kSlowWordsMax = 32;
-constexpr size_t kSlowWordBytesMax = 128;
+constexpr size_t kSlowlogArgumentsMax = 32;
+constexpr size_t kSlowlogArgumentBytesMax = 128;
 // If the unread output of all MONITOR clients exceeds this size, those with at least an average
 // share are disconnected. The node's own limit would only apply after a whole transaction.
 constexpr size_t kMonitorOutputBytesMax = 16 * 1024 * 1024;
@@ -32,9 +32,9 @@ bool may_inspect(const LoginState& login) {
 }
 
 void append_shortened(std::string_view word, std::string& out) {
-  out.append(word.substr(0, kSlowWordBytesMax));
-  if (word.size() > kSlowWordBytesMax) {
-    out.append("... (" + std::to_string(word.size() - kSlowWordBytesMax) + " more bytes)");
+  out.append(word.substr(0, kSlowlogArgumentBytesMax));
+  if (word.size() > kSlowlogArgumentBytesMax) {
+    out.append("... (" + std::to_string(word.size() - kSlowlogArgumentBytesMax) + " more bytes)");
   }
 }
 
@@ -47,7 +47,7 @@ struct EscapedByte {
 constexpr std::array<EscapedByte, 256> kEscapes = [] {
   constexpr char kHex[] = "0123456789abcdef";
   constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
-  constexpr std::string_view kLetters = "\\\"nrtab";
+  constexpr std::string_view kEscapeLetters = "\\\"nrtab";
   std::array<EscapedByte, 256> escapes = {};
   for (size_t byte = 0; byte < escapes.size(); ++byte) {
     if (byte >= ' ' && byte <= '~') {
@@ -57,7 +57,7 @@ constexpr std::array<EscapedByte, 256> kEscapes = [] {
     }
   }
   for (size_t at = 0; at < kSpecial.size(); ++at) {
-    escapes[static_cast<uint8_t>(kSpecial[at])] = {{'\\', kLetters[at]}, 2};
+    escapes[static_cast<uint8_t>(kSpecial[at])] = {{'\\', kEscapeLetters[at]}, 2};
   }
   return escapes;
 }();
@@ -107,7 +107,8 @@ void append_escaped(std::string_view word, std::string& line) {
 // ---- SlowLog ------------------------------------------------------------------------------------
 
 SlowLog::Words SlowLog::shorten(Arguments arguments) {
-  const size_t kept = arguments.size() > kSlowWordsMax ? kSlowWordsMax - 1 : arguments.size();
+  const size_t kept =
+      arguments.size() > kSlowlogArgumentsMax ? kSlowlogArgumentsMax - 1 : arguments.size();
   Words words;
   for (const std::string_view word : arguments.first(kept)) {
     std::string text;
@@ -139,10 +140,10 @@ void SlowLog::add_batch(Client& client, Duration time, std::string_view commands
     return;
   }
   Words words;
-  words.reserve(std::min(commands.size(), kSlowWordsMax * 16));
+  words.reserve(std::min(commands.size(), kSlowlogArgumentsMax * 16));
   Writer(words).bytes("(batch)");
   std::string text;
-  for (size_t bytes_left = kSlowWordsMax - 2;
+  for (size_t bytes_left = kSlowlogArgumentsMax - 2;
        count > 0 && bytes_left > 0 && redis::read_command(reader, command); --count, --bytes_left) {
     text = command[0];
     if (command.size() > 1) {
@@ -326,20 +327,20 @@ void run_if_may_inspect(Client& client, Arguments arguments, ReplyWriter& reply)
 }
 
 constexpr CommandSpec kSlowlogRows[] = {
-    {"get", -2, kAnyTime, 0, 0, 0, "server", "2.2.12",
+    {"get", -2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12",
      "Returns the latest slow commands of this node's clients.",
      run_if_may_inspect<run_slowlog_get>},
-    {"len", 2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Counts the entries of the slow log.",
+    {"len", 2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12", "Counts the entries of the slow log.",
      run_if_may_inspect<run_slowlog_len>},
-    {"reset", 2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Clears the slow log.",
+    {"reset", 2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12", "Clears the slow log.",
      run_if_may_inspect<run_slowlog_reset>},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
+    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
 };
 
 constexpr CommandSpec kDiagnosticCommands[] = {
-    {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "A container for slow log commands.",
-     kSlowlogRows},
-    {"monitor", 1, kAnyTime | kNoMulti, 0, 0, 0, "server", "1.0.0",
+    {"slowlog", -2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12",
+     "A container for slow log commands.", kSlowlogRows},
+    {"monitor", 1, kAnyStateFlags | kNoMulti, 0, 0, 0, "server", "1.0.0",
      "Streams the commands that this node receives for the current keyspace.",
      run_if_may_inspect<run_monitor>},
 };

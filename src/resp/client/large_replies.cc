@@ -24,7 +24,7 @@ std::string piece_request(uint64_t id, uint64_t offset) {
 }  // namespace
 
 LargeReplies::LargeReplies(const env::Clock& clock, env::Timer& timer, uint64_t seed,
-                           AskPeer ask_peer)
+                           ReadFromPeer ask_peer)
     : clock_(clock),
       timer_(timer),
       ask_peer_(std::move(ask_peer)),

@@ -46,12 +46,12 @@ class LargeReplies final : public kv::LargeReplyStore {
     size_t bytes = 0;
   };
   // Calls read_piece() on another node. `done` gets an empty piece if that fails.
-  using AskPeer = std::function<void(NodeId, std::string_view request,
-                                     UniqueFunction<void(std::string_view piece)> done)>;
+  using ReadFromPeer = std::function<void(NodeId, std::string_view request,
+                                          UniqueFunction<void(std::string_view piece)> done)>;
   using Fetched = UniqueFunction<void(Result<std::string>)>;
 
   // `seed` must differ between nodes and restarts, so that an id never refers to another reply.
-  LargeReplies(const env::Clock& clock, env::Timer& timer, uint64_t seed, AskPeer ask_peer);
+  LargeReplies(const env::Clock& clock, env::Timer& timer, uint64_t seed, ReadFromPeer ask_peer);
   // Makes replies count against `budget` instead of a budget of their own. `on_shortage` is called
   // from the event loop after a reply has found no room.
   void share_budget(std::shared_ptr<listener::ByteBudget> budget,
@@ -86,7 +86,7 @@ class LargeReplies final : public kv::LargeReplyStore {
 
   const env::Clock& clock_;
   env::Timer& timer_;
-  const AskPeer ask_peer_;
+  const ReadFromPeer ask_peer_;
   std::shared_ptr<listener::ByteBudget> budget_;
   UniqueFunction<void()> on_shortage_;
   uint64_t last_id_;

@@ -16,8 +16,8 @@ namespace quorate::resp {
 namespace {
 
 // The size limits for batching commands into one request. A single command may be larger.
-constexpr size_t kRunCommandsMax = 1'000;
-constexpr size_t kRunBytesMax = 1024 * 1024;
+constexpr size_t kRequestCommandsMax = 1'000;
+constexpr size_t kBatchedBytesMax = 1024 * 1024;
 // How long a batch is retried while its group has no leader. It is long enough for several
 // elections.
 constexpr Duration kLeaderTimeout = Duration::seconds(10);
@@ -84,13 +84,13 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
   // identify that partition. So all commands must have the same slot if the batch contains a
   // kSpeculative command, such as a script.
   const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
-  return next_.tickets.size() < kRunCommandsMax && bytes <= kRunBytesMax &&
+  return next_.tickets.size() < kRequestCommandsMax && bytes <= kBatchedBytesMax &&
          (!is_speculative || slot == next_.slot);
 }
 
 void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
                    ReplyTicket ticket) {
-  ASSERT(next_.tickets.size() < kRunCommandsMax);
+  ASSERT(next_.tickets.size() < kRequestCommandsMax);
   ASSERT(next_.tickets.empty() || next_.tickets.back() < ticket, "commands must keep their order");
   if (next_.tickets.empty()) {
     next_.permitted_at = login_.checked_at();
@@ -232,7 +232,7 @@ void Pipeline::send() {
   batch.growth = kv::RedisBatch::GrowthPolicy::kAny;
   if (batch.is_speculative && !has_idempotency_key && backend_.is_short_of_memory()) {
     batch.growth = backend_.kv.proposer().has_memory_reserve()
-                       ? kv::RedisBatch::GrowthPolicy::kToDrain
+                       ? kv::RedisBatch::GrowthPolicy::kOnlyIfDraining
                        : kv::RedisBatch::GrowthPolicy::kNone;
   }
   // The group stores the answer to a ONCE command for retries, but a large reply is not kept.
@@ -259,7 +259,7 @@ void Pipeline::send() {
 // Sends a batch that consists of one plain SET as a kv::Put, for which the state machine has a fast
 // path. Returns false if the batch does not qualify.
 bool Pipeline::send_as_put(SessionId session) {
-  if (sent_.tickets.size() != 1 || sent_.commands.size() > kRunBytesMax) {
+  if (sent_.tickets.size() != 1 || sent_.commands.size() > kBatchedBytesMax) {
     return false;
   }
   Reader reader(sent_.commands);
@@ -356,7 +356,7 @@ void Pipeline::fetch_large_reply(const kv::RedisBatchResult& batch_result, NodeI
 // nothing can be disconnected to make room.
 void Pipeline::wait_for_reply_memory() {
   if (backend_.clock.now() < deadline_ && !connection_.is_closed()) {
-    return send_later(listener::kStuckTime);
+    return send_later(listener::kSlowReaderTimeout);
   }
   on_failure(LargeReplies::out_of_memory_error());
 }
@@ -382,7 +382,7 @@ void Pipeline::on_answer(const kv::RedisBatchResult& result) {
                             (result.end == kv::RedisBatchResult::Outcome::kTooLong &&
                              sent_.batch.kind != kv::RedisBatch::Kind::kBlocking);
     // Each attempt scans the arguments several times, so a large batch yields to others first.
-    if (sent_.commands.size() > kRunBytesMax) {
+    if (sent_.commands.size() > kBatchedBytesMax) {
       return send_later(kRetryPauseStep);
     }
     return send();
@@ -507,7 +507,7 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& resul
   } else {
     sent_.tickets.clear();
     sent_.commands.clear();
-    if (sent_.commands.capacity() > kRunBytesMax / 16) {
+    if (sent_.commands.capacity() > kBatchedBytesMax / 16) {
       shrink_to_fit(sent_.commands);
     }
     flush();

@@ -423,12 +423,12 @@ void run_unwatch(Client& client, Arguments, ReplyWriter& reply) {
   reply.ok();
 }
 
-constexpr uint32_t kControlsMulti = kAnyTime | kFast | kAllowBusy;
+constexpr uint32_t kControlsMulti = kAnyStateFlags | kFast | kAllowBusy;
 
 constexpr CommandSpec kTransactionCommands[] = {
     {"multi", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "1.2.0",
      "Starts a transaction.", run_multi},
-    {"exec", 1, kAnyTime | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions", "1.2.0",
+    {"exec", 1, kAnyStateFlags | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions", "1.2.0",
      "Executes the queued commands atomically.", start_exec},
     {"discard", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "2.0.0",
      "Drops the queued commands and ends the transaction.", run_discard},

@@ -15,7 +15,7 @@ namespace {
 using Users = std::vector<meta::Principal>;
 using OnUsers = UniqueFunction<void(const Users&)>;
 
-constexpr uint32_t kUsersAtOnce = 100;
+constexpr uint32_t kUsersPerPage = 100;
 
 void run_acl_whoami(Client& client, Arguments, ReplyWriter& reply) {
   reply.bulk(client.caller() == nullptr ? "default" : client.caller()->name());
@@ -70,7 +70,7 @@ void read_users(const ReplyTarget& target, OnUsers done, Users users = {}) {
     return done(users);
   }
   const meta::ListPrincipals query{meta::PrincipalKind::kUser,
-                                   users.empty() ? "" : users.back().name, kUsersAtOnce};
+                                   users.empty() ? "" : users.back().name, kUsersPerPage};
   context.meta.query(query, {},
                      [target, users = std::move(users), done = std::move(done)](
                          const meta::Answer& answer, const state::AnswerOrigin&) mutable {
@@ -343,28 +343,28 @@ void start_acl_deluser(Client& client, Arguments arguments, ReplyTicket ticket) 
 }
 
 constexpr CommandSpec kAclRows[] = {
-    {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns the user of this connection.",
-     run_acl_whoami},
-    {"cat", -2, kAnyTime, 0, 0, 0, "server", "6.0.0",
+    {"whoami", 2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0",
+     "Returns the user of this connection.", run_acl_whoami},
+    {"cat", -2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0",
      "Lists the ACL categories, or the commands in a category.", run_acl_cat},
-    {"genpass", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns a random password.",
+    {"genpass", -2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0", "Returns a random password.",
      run_acl_genpass},
-    {"users", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0", "Lists the names of the users.",
-     start_acl_list<false>},
-    {"list", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0",
+    {"users", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
+     "Lists the names of the users.", start_acl_list<false>},
+    {"list", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
      "Lists the users with their rights in the keyspace.", start_acl_list<true>},
-    {"getuser", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0",
+    {"getuser", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
      "Returns the rights of a user in the keyspace.", start_acl_getuser},
-    {"setuser", -3, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0",
+    {"setuser", -3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
      "Creates or replaces a user of the keyspace, or changes a password.", start_acl_setuser},
-    {"deluser", -3, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0", "Removes users.",
+    {"deluser", -3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0", "Removes users.",
      start_acl_deluser},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr CommandSpec kAclCommands[] = {
-    {"acl", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "A container for access control commands.",
-     kAclRows},
+    {"acl", -2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0",
+     "A container for access control commands.", kAclRows},
 };
 
 }  // namespace

@@ -136,7 +136,7 @@ constexpr ConfigParameter fixed_parameter(std::string_view name, std::string (*v
   return {name, SettingKind::kFixed, {}, value};
 }
 
-constexpr Duration kNeverSlow = Duration::nanos(INT64_MAX);
+constexpr Duration kSlowlogDisabled = Duration::nanos(INT64_MAX);
 
 constexpr ConfigParameter kSettings[] = {
     {"appendfsync", SettingKind::kFixed, "always"},
@@ -174,11 +174,11 @@ constexpr ConfigParameter kSettings[] = {
      .value =
          [](Client& it) {
            const Duration after = it.context().slow_threshold;
-           return std::to_string(after == kNeverSlow ? -1 : after.micros());
+           return std::to_string(after == kSlowlogDisabled ? -1 : after.micros());
          },
      .set =
          [](Context& context, int64_t micros) {
-           context.slow_threshold = micros < 0 ? kNeverSlow : Duration::micros(micros);
+           context.slow_threshold = micros < 0 ? kSlowlogDisabled : Duration::micros(micros);
          },
      .min = -1,
      .max = INT64_MAX / 1'000},
@@ -449,9 +449,9 @@ void run_lastsave(Client& client, Arguments, ReplyWriter& reply) {
 }
 
 constexpr CommandSpec kModuleRows[] = {
-    {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.",
+    {"list", 2, kAnyStateFlags, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.",
      run_empty_array},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr CommandSpec kMemoryRows[] = {
@@ -461,42 +461,42 @@ constexpr CommandSpec kMemoryRows[] = {
 };
 
 constexpr CommandSpec kLatencyRows[] = {
-    {"latest", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13",
+    {"latest", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.13",
      "Always returns an empty list. Use the metrics instead.", run_empty_array},
-    {"history", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns an empty list.",
-     run_empty_array},
-    {"histogram", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "7.0.0",
+    {"history", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.13",
+     "Always returns an empty list.", run_empty_array},
+    {"histogram", -2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "7.0.0",
      "Returns the latency histogram of each command.", run_latency_histogram},
-    {"reset", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.",
+    {"reset", -2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.",
      run_reply_zero},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.", run_help},
+    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.", run_help},
 };
 
 constexpr CommandSpec kConfigRows[] = {
-    {"get", -3, kAnyTime | kAfterCommit, 0, 0, 0, "server", "2.0.0",
+    {"get", -3, kAnyStateFlags | kAfterCommit, 0, 0, 0, "server", "2.0.0",
      "Returns settings that match patterns.", start_config_get},
-    {"set", -4, kAnyTime, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
-    {"resetstat", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0",
+    {"set", -4, kAnyStateFlags, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
+    {"resetstat", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.0.0",
      "Resets the statistics of INFO.", run_config_resetstat},
-    {"rewrite", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.0", "Not supported.",
+    {"rewrite", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.0", "Not supported.",
      run_config_rewrite},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr CommandSpec kCommandRows[] = {
-    {"count", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Returns the number of commands.",
+    {"count", 2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13", "Returns the number of commands.",
      run_command_count},
-    {"info", -2, kAnyTime, 0, 0, 0, "server", "2.8.13",
+    {"info", -2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13",
      "Returns the arity, flags and key positions of commands.", run_command_info},
-    {"docs", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Returns the documentation of commands.",
-     run_command_docs},
-    {"list", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Lists the names of commands.",
+    {"docs", -2, kAnyStateFlags, 0, 0, 0, "server", "7.0.0",
+     "Returns the documentation of commands.", run_command_docs},
+    {"list", -2, kAnyStateFlags, 0, 0, 0, "server", "7.0.0", "Lists the names of commands.",
      run_command_list},
-    {"getkeys", -3, kAnyTime, 0, 0, 0, "server", "2.8.13", "Extracts the keys from a command.",
-     run_command_getkeys},
-    {"getkeysandflags", -3, kAnyTime, 0, 0, 0, "server", "7.0.0",
+    {"getkeys", -3, kAnyStateFlags, 0, 0, 0, "server", "2.8.13",
+     "Extracts the keys from a command.", run_command_getkeys},
+    {"getkeysandflags", -3, kAnyStateFlags, 0, 0, 0, "server", "7.0.0",
      "Extracts the keys and their access flags from a command.", run_command_getkeysandflags},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr CommandSpec kAdministrationCommands[] = {
@@ -504,24 +504,24 @@ constexpr CommandSpec kAdministrationCommands[] = {
      "Returns server statistics.", start_info},
     {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0",
      "Returns the time of this node.", run_time},
-    {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
+    {"role", 1, kFast | kAnyStateFlags, 0, 0, 0, "server", "2.8.12",
      "Reports the role 'master', or 'slave' if this node cannot reach a majority.", run_role},
-    {"replicaof", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "5.0.0",
+    {"replicaof", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "5.0.0",
      "Accepts only NO ONE, which confirms that this node is a master.", run_replicaof},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
      "Returns how many followers are guaranteed to have every acknowledged write.", run_wait},
     {"waitaof", 4, kNoScript, 0, 0, 0, "generic", "7.2.0",
      "Returns how many leaders and followers are guaranteed to have synced each write to disk.",
      run_waitaof},
-    {"lastsave", 1, kFast | kAnyTime, 0, 0, 0, "server", "1.0.0",
+    {"lastsave", 1, kFast | kAnyStateFlags, 0, 0, 0, "server", "1.0.0",
      "Returns the current time, because every acknowledged write is on disk.", run_lastsave},
     {"memory", -2, 0, 0, 0, 0, "server", "4.0.0", "A container for memory commands.", kMemoryRows},
-    {"latency", -2, kAnyTime, 0, 0, 0, "server", "2.8.13", "A container for latency commands.",
-     kLatencyRows},
-    {"debug", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "1.0.0", "Not supported.", run_debug},
-    {"config", -2, kAnyTime, 0, 0, 0, "server", "2.0.0", "A container for configuration commands.",
-     kConfigRows},
-    {"module", -2, kAnyTime, 0, 0, 0, "server", "4.0.0", "A container for module commands.",
+    {"latency", -2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13",
+     "A container for latency commands.", kLatencyRows},
+    {"debug", -2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "1.0.0", "Not supported.", run_debug},
+    {"config", -2, kAnyStateFlags, 0, 0, 0, "server", "2.0.0",
+     "A container for configuration commands.", kConfigRows},
+    {"module", -2, kAnyStateFlags, 0, 0, 0, "server", "4.0.0", "A container for module commands.",
      kModuleRows},
     {"command",
      -1,

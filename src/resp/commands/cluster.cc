@@ -255,42 +255,42 @@ void start_in_cluster(Client& client, Arguments arguments, ReplyTicket ticket) {
   kStart(client, arguments, ticket);
 }
 
-constexpr uint32_t kEvenStale = kLoading | kStale;
+constexpr uint32_t kStaleOkFlags = kLoading | kStale;
 
 constexpr CommandSpec kClusterRows[] = {
-    {"slots", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+    {"slots", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
      "Lists the ranges of slots with their nodes.", run_in_cluster<run_slots>},
-    {"shards", 2, kEvenStale, 0, 0, 0, "cluster", "7.0.0",
+    {"shards", 2, kStaleOkFlags, 0, 0, 0, "cluster", "7.0.0",
      "Lists one shard for each node that is a Raft leader, with its hash slots.",
      run_in_cluster<run_shards>},
-    {"nodes", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+    {"nodes", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
      "Lists the nodes, and the hash slots for which each is the leader.",
      run_in_cluster<run_nodes>},
-    {"info", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
+    {"info", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
      run_in_cluster<run_cluster_info>},
-    {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.",
+    {"myid", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.",
      run_in_cluster<run_myid>},
-    {"myshardid", 2, kEvenStale, 0, 0, 0, "cluster", "7.2.0",
+    {"myshardid", 2, kStaleOkFlags, 0, 0, 0, "cluster", "7.2.0",
      "Returns the shard id of this node, which equals its node id.", run_in_cluster<run_myid>},
-    {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
+    {"keyslot", 3, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
      run_in_cluster<run_keyslot>},
-    {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+    {"countkeysinslot", 3, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
      "Counts the keys in a hash slot.", start_in_cluster<start_countkeysinslot>},
-    {"getkeysinslot", 4, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Lists the keys in a hash slot.",
-     start_in_cluster<start_getkeysinslot>},
-    {"help", 2, kEvenStale, 0, 0, 0, "cluster", "5.0.0", "Lists the subcommands.",
+    {"getkeysinslot", 4, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
+     "Lists the keys in a hash slot.", start_in_cluster<start_getkeysinslot>},
+    {"help", 2, kStaleOkFlags, 0, 0, 0, "cluster", "5.0.0", "Lists the subcommands.",
      run_in_cluster<run_help>},
 };
 
 constexpr CommandSpec kClusterCommands[] = {
-    {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+    {"cluster", -2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
      "A container for Redis Cluster commands.", kClusterRows},
-    {"kv.slots", -1, kEvenStale, 0, 0, 0, "kv", "0.1.0",
+    {"kv.slots", -1, kStaleOkFlags, 0, 0, 0, "kv", "0.1.0",
      "Like CLUSTER SLOTS, even with one partition. With QUEUES, maps the names of queues.",
      run_kv_slots},
-    {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+    {"readonly", 1, kFast | kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
      "Accepted for compatibility. Reads are always linearizable.", run_in_cluster<run_readonly>},
-    {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+    {"readwrite", 1, kFast | kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
      "Accepted for compatibility. Reads are always linearizable.", run_in_cluster<run_readwrite>},
     {"asking", 1, kFast, 0, 0, 0, "cluster", "3.0.0",
      "Does nothing, because slots are never migrated.", run_in_cluster<run_asking>},

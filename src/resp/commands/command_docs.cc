@@ -73,10 +73,10 @@ void write_key_flags(const CommandSpec& spec, bool is_first_key, ReplyWriter& re
 bool has_movable_keys(const CommandTable::Entry& entry) {
   // These commands have one key at a fixed position, and more keys at variable positions. They are
   // listed by name, because no field of the command table identifies them.
-  constexpr std::string_view kWithFurtherKeys[] = {"georadius",  "georadiusbymember", "sort",
-                                                   "sort_ro",    "zdiffstore",        "zinterstore",
-                                                   "zunionstore"};
-  return std::ranges::count(kWithFurtherKeys, entry.name) > 0 ||
+  constexpr std::string_view kVariableKeyCommands[] = {
+      "georadius",  "georadiusbymember", "sort",       "sort_ro",
+      "zdiffstore", "zinterstore",       "zunionstore"};
+  return std::ranges::count(kVariableKeyCommands, entry.name) > 0 ||
          (entry.command != nullptr && entry.command->keys.find != nullptr &&
           entry.spec->first_key == 0 && entry.spec->group != "pubsub");
 }

@@ -69,13 +69,13 @@ constexpr uint32_t kCommitsMulti = kFirstFrontendFlag << 1;  // EXEC
 constexpr uint32_t kAfterCommit = kFirstFrontendFlag << 2;
 constexpr uint32_t kInPushMode = kFirstFrontendFlag << 3;  // allowed for a RESP2 subscriber
 // The command accepts the prefix ONCE (an idempotency key), although it is not a data command.
-constexpr uint32_t kOnceToo = kFirstFrontendFlag << 4;
+constexpr uint32_t kAcceptsOnce = kFirstFrontendFlag << 4;
 // The command accepts the prefix FENCE (a fencing token), although it does not write keys.
-constexpr uint32_t kFencedToo = kFirstFrontendFlag << 5;
+constexpr uint32_t kAcceptsFence = kFirstFrontendFlag << 5;
 constexpr uint32_t kNoInline = kFirstFrontendFlag << 6;       // must arrive as a RESP array
 constexpr uint32_t kManyArguments = kFirstFrontendFlag << 7;  // exempt from kHandlerArgumentsMax
 static_assert(kManyArguments != 0, "the flags must fit into 32 bits");
-constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
+constexpr uint32_t kAnyStateFlags = kLoading | kStale | kNoScript;
 
 // The maximum number of arguments for blocking commands and for commands with a handler. Both kinds
 // process their arguments on the event loop without yielding. The limit is enough for a command

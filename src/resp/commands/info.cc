@@ -369,9 +369,9 @@ void collect_latencies(const CommandTable::Entry& entry,
 // Writes a cumulative histogram: pairs of microseconds and the number of calls that took at most
 // that long. Empty buckets are left out.
 void write_latencies(const Histogram& seconds, ReplyWriter& reply) {
-  constexpr int kFirstBits = 10;  // about a microsecond, in nanoseconds
+  constexpr int kFirstBucketBits = 10;  // about a microsecond, in nanoseconds
   std::vector<std::pair<uint64_t, uint64_t>> buckets;
-  for (int bits = kFirstBits; bits <= Histogram::kValueBits; ++bits) {
+  for (int bits = kFirstBucketBits; bits <= Histogram::kValueBits; ++bits) {
     const bool is_last = bits == Histogram::kValueBits;
     const uint64_t cumulative_count = is_last ? seconds.count() : seconds.count_below_power(bits);
     if (cumulative_count > (buckets.empty() ? 0 : buckets.back().second)) {

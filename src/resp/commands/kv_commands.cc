@@ -429,7 +429,7 @@ AcceptResult check_and_send(Client& client, Arguments arguments) {
 template <SendKeyed kSend>
 CommandSpec keyed_spec(std::string_view name) {
   CommandSpec spec = spec_from(*redis::find_command(name));
-  spec.flags |= kFencedToo;
+  spec.flags |= kAcceptsFence;
   spec.action = check_and_send<kSend>;
   return spec;
 }
@@ -751,10 +751,10 @@ class WatchSink final : public kv::Watches::Sink {
     }
   }
   void on_change(GroupId group, const kv::Change& change) override {
-    constexpr size_t kSharedBytesMin = 64 * 1024;
+    constexpr size_t kLargeChangeBytes = 64 * 1024;
     has_sent_change_ = true;
     const std::shared_ptr<Connection> connection = open_connection();
-    const bool is_large = change.value.size() + change.previous.size() >= kSharedBytesMin;
+    const bool is_large = change.value.size() + change.previous.size() >= kLargeChangeBytes;
     push([&](ReplyWriter& reply) {
       reply.push(change.type == redis::Type::kString ? 7 : 9);
       reply.bulk(name_of(change.kind));
@@ -901,7 +901,7 @@ std::span<const CommandSpec> kv_specs() {
       keyed_spec<send_get_many>("kv.mget"),
       keyed_spec<send_delete_many>("kv.mdel"),
       keyed_spec<send_touch_many>("kv.mtouch"),
-      CommandSpec{"kv.use", 2, kAnyTime, 0, 0, 0, "kv", "0.1.0",
+      CommandSpec{"kv.use", 2, kAnyStateFlags, 0, 0, 0, "kv", "0.1.0",
                   "Selects the keyspace of this connection.", start_use},
       CommandSpec{
           "kv.scan", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",

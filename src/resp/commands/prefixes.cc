@@ -25,11 +25,11 @@ bool may_follow_once(const CommandSpec& spec, bool is_fenced) {
   if (is_key_command(spec)) {
     return (spec.flags & (kWrite | kMayReplicate)) != 0 || is_fenced;
   }
-  return (spec.flags & kOnceToo) != 0 && !is_fenced;
+  return (spec.flags & kAcceptsOnce) != 0 && !is_fenced;
 }
 
 bool may_follow_fence(const CommandSpec& spec) {
-  return spec.action.runs_in_state_machine() || (spec.flags & kFencedToo) != 0 ||
+  return spec.action.runs_in_state_machine() || (spec.flags & kAcceptsFence) != 0 ||
          (is_key_command(spec) && (spec.flags & kWrite) != 0);
 }
 
@@ -139,7 +139,7 @@ Session::AcceptResult run_read(Client& client, Arguments arguments) {
 }
 
 constexpr CommandSpec kPrefixCommands[] = {
-    {"once", -3, kWrite | kNoMulti | kFencedToo, 0, 0, 0, "generic", "0.1.0",
+    {"once", -3, kWrite | kNoMulti | kAcceptsFence, 0, 0, 0, "generic", "0.1.0",
      "Executes a command at most once for each id: ONCE id [AGE milliseconds since the first "
      "attempt] command.",
      DispatchSpec(ExecutionKind::kPrefix, run_once)},

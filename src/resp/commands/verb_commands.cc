@@ -169,7 +169,7 @@ CommandSpec spec_of(const VerbCommand& command) {
     flags |= kNoInline;
   }
   if ((verb.may_wait || verb.is_administrative()) && verb.can_be_fenced) {
-    flags |= kFencedToo;
+    flags |= kAcceptsFence;
   }
   // A connection's writes normally run concurrently, and only those to the same hash slot stay in
   // order. That is not enough for two kinds of writes, which therefore run one at a time:
@@ -179,7 +179,7 @@ CommandSpec spec_of(const VerbCommand& command) {
                                                 verb.is_administrative() || verb.is_destructive());
   const bool is_exclusive = verb.is_query || verb.may_wait || is_slow_write;
   if (is_slow_write) {
-    flags |= kOnceToo;
+    flags |= kAcceptsOnce;
   }
   return {command.name,
           is_variadic ? -words : words,

@@ -14,22 +14,22 @@ namespace {
 // The sizes of the input buffer for an idle connection, and for one that has filled its buffer.
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBusy = 16 * 1024;
-constexpr size_t kSlotsFirst = 16;
+constexpr size_t kInitialReplySlots = 16;
 // The limit on the total size of one client's commands in flight. It prevents one client from
 // filling the Raft log with a backlog that delays all other clients.
-constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
+constexpr size_t kClientInFlightBytesMax = 2 * 1024 * 1024;
 
 // The request limits for clients that are not logged in, as in Redis. They leave ample room for an
 // AUTH or HELLO with a token or the longest password.
-constexpr size_t kRequestBytesOfStrangers = 16 * 1024;
-constexpr int64_t kArgumentsOfStrangers = 10;
+constexpr size_t kUnauthenticatedRequestBytesMax = 16 * 1024;
+constexpr int64_t kUnauthenticatedArgumentsMax = 10;
 
 Parser::SizeLimits size_limits_of(const ServerOptions& options, bool is_authenticated) {
   Parser::SizeLimits size_limits;
   size_limits.request_bytes = options.request_bytes_max;
   if (!is_authenticated) {
-    size_limits.request_bytes = size_limits.inline_bytes = kRequestBytesOfStrangers;
-    size_limits.arguments = kArgumentsOfStrangers;
+    size_limits.request_bytes = size_limits.inline_bytes = kUnauthenticatedRequestBytesMax;
+    size_limits.arguments = kUnauthenticatedArgumentsMax;
     size_limits.is_authenticated = false;
   }
   return size_limits;
@@ -70,7 +70,7 @@ void Connection::set_authenticated(bool is_authenticated) {
 // an AUTH depend on whether the AUTH succeeds, so that input cannot be parsed earlier.
 bool Connection::is_ready_for_request() const {
   return (is_authenticated_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax &&
-         pending_request_bytes_ < kAskedBytesMax;
+         pending_request_bytes_ < kClientInFlightBytesMax;
 }
 
 bool Connection::process_next_request() {
@@ -224,7 +224,7 @@ ReplyTicket Connection::begin_push() {
 }
 
 void Connection::grow_slots() {
-  std::vector<ReplySlot> larger(std::max(kSlotsFirst, slots_.size() * 2));
+  std::vector<ReplySlot> larger(std::max(kInitialReplySlots, slots_.size() * 2));
   for (ReplyTicket ticket = head_; ticket != next_; ++ticket) {
     larger[ticket & (larger.size() - 1)] = std::move(slot(ticket));
   }
@@ -273,12 +273,12 @@ void Connection::replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint sta
 
 // The parts of one reply, such as the elements of an EXEC reply, share a size budget. This function
 // deducts `bytes` from that budget. A part that exceeds the remaining budget is replaced by an
-// error. The budget never falls below kShortPartBytes, so that a short part such as OK can still
-// tell the client that its command has taken effect.
+// error. The budget never falls below kPartBudgetBytesMin, so that a short part such as OK can
+// still tell the client that its command has taken effect.
 void Connection::charge_part(size_t bytes) {
-  constexpr size_t kShortPartBytes = 256;
+  constexpr size_t kPartBudgetBytesMin = 256;
   parts_bytes_left_ =
-      std::max(parts_bytes_left_ - std::min(parts_bytes_left_, bytes), kShortPartBytes);
+      std::max(parts_bytes_left_ - std::min(parts_bytes_left_, bytes), kPartBudgetBytesMin);
 }
 
 void Connection::report_error(CommandStats* stats, std::string_view text) {

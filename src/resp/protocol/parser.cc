@@ -12,7 +12,7 @@ namespace quorate::resp {
 namespace {
 
 // The argument vectors are reused for the next command, unless their capacity exceeds this.
-constexpr size_t kPiecesKept = 1'024;
+constexpr size_t kReusedArgumentsMax = 1'024;
 // Redis treats larger lengths as protocol errors.
 constexpr int64_t kProtocolArgumentsMax = INT32_MAX;
 constexpr size_t kProtocolBulkBytesMax = 512 * 1024 * 1024;
@@ -418,7 +418,7 @@ size_t Parser::held_bytes() const {
 
 void Parser::shrink() {
   ASSERT(done_, "the parser must not shrink in the middle of a command");
-  if (std::max(spans_.capacity(), arguments_.capacity()) > kPiecesKept) {
+  if (std::max(spans_.capacity(), arguments_.capacity()) > kReusedArgumentsMax) {
     spans_ = std::vector<ArgumentSpan>();  // assigning {} would keep the memory
     arguments_ = std::vector<std::string_view>();
     words_ = std::vector<std::string>();

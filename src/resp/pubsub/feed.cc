@@ -15,13 +15,13 @@ namespace {
 constexpr uint64_t kPageChanges = 4'096;
 constexpr uint64_t kPageBytes = 1024 * 1024;
 // After delivering changes for this long, the ChangeFeed yields to the event loop.
-constexpr Duration kTurnTime = Duration::millis(5);
-constexpr uint64_t kChangesPerClock = 16;
+constexpr Duration kDeliveryTimeSlice = Duration::millis(5);
+constexpr uint64_t kChangesPerClockCheck = 16;
 // The ChangeFeed polls for changes at this interval, because notifications are not enough. None is
 // sent when a snapshot replaces the local replica's state, and those from the leader can get lost.
 constexpr Duration kCheckInterval = Duration::seconds(1);
 // The pause between queries to the leader, so that a busy group is not queried for each entry.
-constexpr Duration kAskPause = Duration::millis(1);
+constexpr Duration kQueryIntervalMin = Duration::millis(1);
 constexpr Duration kRetryPause = Duration::millis(50);
 
 bool is_message(kv::Change::Kind kind) {
@@ -209,11 +209,11 @@ void ChangeFeed::end_query(GroupId group, bool is_answered) {
   GroupFeed& source = sources_[group];
   ASSERT(source.is_query_in_flight);
   source.is_query_in_flight = false;
-  source.backoff_until = clock_.now() + kAskPause;
+  source.backoff_until = clock_.now() + kQueryIntervalMin;
   if (!is_answered) {
     read_within(group, kRetryPause);
   } else if (source.is_stale) {
-    read_within(group, kAskPause);
+    read_within(group, kQueryIntervalMin);
   } else {
     read_within(group, kCheckInterval);
   }
@@ -235,10 +235,10 @@ void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage
     }
     after = to;
   };
-  const Instant end = clock_.now() + kTurnTime;
+  const Instant end = clock_.now() + kDeliveryTimeSlice;
   // Check the clock after every Pub/Sub message, since each is matched against all patterns and may
   // take long. Key changes are cheap, so the clock is read less often for them.
-  const uint64_t clock_check_interval = only_messages_ ? 1 : kChangesPerClock;
+  const uint64_t clock_check_interval = only_messages_ ? 1 : kChangesPerClockCheck;
   uint64_t count = 0;
   for (const kv::ChangeFeedPage::Entry& entry : page.entries) {
     if (count > 0 && count % clock_check_interval == 0 && clock_.now() > end) {

@@ -181,27 +181,27 @@ std::vector<CommandSpec> filter_specs(std::span<const CommandSpec> rows,
 }
 
 constexpr CommandSpec kSentinelRows[] = {
-    {"get-master-addr-by-name", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+    {"get-master-addr-by-name", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
      "Returns the address of the node that acts as the master.", run_master_address},
-    {"master", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+    {"master", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
      "Describes the node that acts as the master.", run_master},
-    {"masters", 2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+    {"masters", 2, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
      "Lists a master for each configured name.", run_masters},
-    {"sentinels", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+    {"sentinels", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
      "Lists the Sentinel ports of the other live nodes.", start_sentinels},
-    {"myid", 2, kAnyTime, 0, 0, 0, "sentinel", "6.2.0", "Returns the id of this node.",
+    {"myid", 2, kAnyStateFlags, 0, 0, 0, "sentinel", "6.2.0", "Returns the id of this node.",
      run_sentinel_id},
-    {"replicas", 3, kAnyTime, 0, 0, 0, "sentinel", "5.0.0", "Always returns an empty list.",
+    {"replicas", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "5.0.0", "Always returns an empty list.",
      run_replicas},
-    {"slaves", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.0", "Always returns an empty list.",
+    {"slaves", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.0", "Always returns an empty list.",
      run_replicas},
-    {"help", 2, kAnyTime, 0, 0, 0, "sentinel", "6.2.0", "Lists the subcommands.", run_help},
+    {"help", 2, kAnyStateFlags, 0, 0, 0, "sentinel", "6.2.0", "Lists the subcommands.", run_help},
 };
 
 constexpr CommandSpec kSentinelCommands[] = {
-    {"sentinel", -2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+    {"sentinel", -2, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
      "A container for Redis Sentinel commands.", kSentinelRows},
-    {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
+    {"role", 1, kFast | kAnyStateFlags, 0, 0, 0, "server", "2.8.12",
      "Reports the role 'sentinel' and the names of the masters.", run_sentinel_role},
 };
 
@@ -213,11 +213,11 @@ std::span<const std::span<const CommandSpec>> sentinel_families() {
   static const std::vector<CommandSpec> kServer = filter_specs(server_specs(), {"info", "command"});
   static const std::vector<CommandSpec> kChannels =
       filter_specs(subscriber_specs(), {"subscribe", "psubscribe", "unsubscribe", "punsubscribe"});
-  static const CommandSpec kWholeClient = filter_specs(connection_specs(), {"client"}).front();
+  static const CommandSpec kFullClientSpec = filter_specs(connection_specs(), {"client"}).front();
   static const std::vector<CommandSpec> kClientSubcommands = filter_specs(
-      kWholeClient.action.subcommands, {"id", "getname", "setname", "setinfo", "info", "help"});
+      kFullClientSpec.action.subcommands, {"id", "getname", "setname", "setinfo", "info", "help"});
   static const CommandSpec kClient = [] {
-    CommandSpec spec = kWholeClient;
+    CommandSpec spec = kFullClientSpec;
     spec.action.subcommands = kClientSubcommands;
     return spec;
   }();

@@ -542,21 +542,21 @@ void start_unsubscribe(Client& client, Arguments arguments, ReplyTicket ticket) 
                                            ticket);
 }
 
-constexpr uint32_t kSubscribes = kAnyTime | kNoMulti | kInPushMode;
+constexpr uint32_t kSubscribeFlags = kAnyStateFlags | kNoMulti | kInPushMode;
 
 constexpr CommandSpec kSubscriberCommands[] = {
-    {"subscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Subscribes to channels.",
+    {"subscribe", -2, kSubscribeFlags, 0, 0, 0, "pubsub", "2.0.0", "Subscribes to channels.",
      start_subscribe<SubscriptionKind::kChannel>},
-    {"psubscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0",
+    {"psubscribe", -2, kSubscribeFlags, 0, 0, 0, "pubsub", "2.0.0",
      "Subscribes to the channels that match patterns.",
      start_subscribe<SubscriptionKind::kPattern>},
-    {"ssubscribe", -2, kSubscribes, 1, -1, 1, "pubsub", "7.0.0", "Subscribes to shard channels.",
-     start_subscribe<SubscriptionKind::kShard>},
-    {"unsubscribe", -1, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from channels.",
+    {"ssubscribe", -2, kSubscribeFlags, 1, -1, 1, "pubsub", "7.0.0",
+     "Subscribes to shard channels.", start_subscribe<SubscriptionKind::kShard>},
+    {"unsubscribe", -1, kSubscribeFlags, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from channels.",
      start_unsubscribe<SubscriptionKind::kChannel>},
-    {"punsubscribe", -1, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from patterns.",
+    {"punsubscribe", -1, kSubscribeFlags, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from patterns.",
      start_unsubscribe<SubscriptionKind::kPattern>},
-    {"sunsubscribe", -1, kSubscribes, 1, -1, 1, "pubsub", "7.0.0",
+    {"sunsubscribe", -1, kSubscribeFlags, 1, -1, 1, "pubsub", "7.0.0",
      "Unsubscribes from shard channels.", start_unsubscribe<SubscriptionKind::kShard>},
 };
 

@@ -12,10 +12,10 @@ namespace quorate::resp {
 namespace {
 
 constexpr size_t kBatchRowsMax = 1'000;
-constexpr Duration kRepeatAfter = Duration::millis(100);
+constexpr Duration kRegisterRetryDelay = Duration::millis(100);
 // At shutdown, a node waits this long for the groups to remove its subscriptions. Any remaining
 // subscriptions expire later, because the node no longer sends heartbeats.
-constexpr Duration kForgetTime = Duration::seconds(1);
+constexpr Duration kUnregisterTimeout = Duration::seconds(1);
 
 }  // namespace
 
@@ -77,7 +77,7 @@ void SubscriptionRegistrar::send_to(GroupId group) {
   const auto on_answer = [this, group](const Result<kv::RedisBatchResult>& result,
                                        const state::AnswerOrigin&) {
     if (info_of(result.status().code()).retry != RetrySafety::kNo) {
-      backend_.timer.start(backend_.clock.now() + kRepeatAfter,
+      backend_.timer.start(backend_.clock.now() + kRegisterRetryDelay,
                            lifetime_.guard([this, group] { send_to(group); }));
     } else if (!result.ok() || result->replies.find('-') != std::string_view::npos) {
       is_lost_ = true;
@@ -125,13 +125,13 @@ void SubscriptionRegistrar::on_change(GroupId group, kv::KeyspaceId keyspace,
 }
 
 // Sends a heartbeat to each group to keep this node's subscriptions alive. A group's leader removes
-// the subscriptions after kListenerSilenceMax without a heartbeat. During a network partition, this
-// node would not learn of the removal. So it treats its subscriptions as lost if a group has
-// confirmed no heartbeat for kListenerSilenceMax.
+// the subscriptions after kListenerHeartbeatTimeout without a heartbeat. During a network
+// partition, this node would not learn of the removal. So it treats its subscriptions as lost if a
+// group has confirmed no heartbeat for kListenerHeartbeatTimeout.
 void SubscriptionRegistrar::renew() {
   const Instant now = backend_.clock.now();
   for (auto& [group, at] : renewed_) {
-    is_lost_ = is_lost_ || now > at + kv::kListenerSilenceMax;
+    is_lost_ = is_lost_ || now > at + kv::kListenerHeartbeatTimeout;
     const auto on_answer = [now, &renewed = at](const auto& result, const auto&) {
       if (result.ok()) {
         renewed = std::max(renewed, now);
@@ -143,7 +143,8 @@ void SubscriptionRegistrar::renew() {
 
 void SubscriptionRegistrar::unregister_all(const std::shared_ptr<void>& keep_alive) {
   for (const auto& [group, at] : renewed_) {
-    backend_.kv.send_control(group, kv::DropSubscriptions{listener_}, {.timeout = kForgetTime},
+    backend_.kv.send_control(group, kv::DropSubscriptions{listener_},
+                             {.timeout = kUnregisterTimeout},
                              [keep_alive](const auto&, const auto&) {});
   }
 }

@@ -34,7 +34,7 @@ constexpr uint64_t kFilesPerChain = 8;
 constexpr uint64_t kAuditFileBytesMax = 64 * 1024 * 1024;
 // Denials get 1/kDenialParts of the size limit.
 constexpr uint64_t kDenialParts = 4;
-constexpr std::string_view kKeptEnd = ".log";
+constexpr std::string_view kRotatedFileSuffix = ".log";
 
 Status file_error(const std::string& path) {
   return {Code::kUnavailable, path + ": " + std::strerror(errno)};
@@ -63,7 +63,7 @@ bool split_line(std::string_view line, AuditLine& parts) {
   parts.body = line.substr(0, at);
   parts.chain_hash = line.substr(at + kChainField.size());
   parts.chain_hash.remove_suffix(2);
-  return parts.chain_hash.size() == kAuditStart.size();
+  return parts.chain_hash.size() == kInitialChainHash.size();
 }
 
 std::string next_chain_hash(std::string_view previous_hash, std::string_view body) {
@@ -87,7 +87,7 @@ uint64_t line_number_of(std::string_view body) {
 struct AuditTail {
   uint64_t bytes = 0;   // excluding a partial line left by a power cut
   uint64_t number = 0;  // the last line's number; 0 if there is none
-  std::string chain_hash{kAuditStart};
+  std::string chain_hash{kInitialChainHash};
 };
 
 Result<AuditTail> read_tail(int file, const std::string& path) {
@@ -129,10 +129,10 @@ Result<AuditTail> read_tail(const std::string& path) {
 // Returns the number in the name of a rotated file of the chain `name`, or 0 for any other file.
 uint64_t log_file_number(std::string_view file, std::string_view name) {
   const std::string prefix = std::string(name) + "-";
-  if (!file.starts_with(prefix) || !file.ends_with(kKeptEnd)) {
+  if (!file.starts_with(prefix) || !file.ends_with(kRotatedFileSuffix)) {
     return 0;
   }
-  file = file.substr(prefix.size(), file.size() - prefix.size() - kKeptEnd.size());
+  file = file.substr(prefix.size(), file.size() - prefix.size() - kRotatedFileSuffix.size());
   uint64_t number = 0;
   const auto [end, error] = std::from_chars(file.data(), file.data() + file.size(), number);
   if (error == std::errc() && end == file.data() + file.size()) {
@@ -192,7 +192,7 @@ void AuditLog::record(const AuditEvent& event) {
   const int64_t elapsed_seconds =
       std::max<int64_t>(second - std::exchange(current_second_, second), 0);
   denial_tokens_ =
-      std::min(denial_tokens_ + std::min(elapsed_seconds, kRefusalsAtOnce), kRefusalsAtOnce);
+      std::min(denial_tokens_ + std::min(elapsed_seconds, kDenialBurstMax), kDenialBurstMax);
   if (event.is_denied && denial_tokens_ == 0) {
     return denials_.count_dropped();
   }
@@ -228,8 +228,8 @@ void AuditLog::record(const AuditEvent& event) {
 // this limit, one user could soon replace all other lines with cheap requests.
 bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
   int64_t& full_at = bucket_full_at_[std::string(caller)];
-  full_at = std::clamp(full_at, second, second + kRequestsAtOnce);
-  if (full_at == second + kRequestsAtOnce) {
+  full_at = std::clamp(full_at, second, second + kRequestBurstMax);
+  if (full_at == second + kRequestBurstMax) {
     return false;
   }
   ++full_at;
@@ -261,7 +261,7 @@ AuditChain::~AuditChain() {
 }
 
 std::string AuditChain::path_of(std::string_view suffix) const {
-  return (options_.directory + "/").append(options_.name).append(suffix).append(kKeptEnd);
+  return (options_.directory + "/").append(options_.name).append(suffix).append(kRotatedFileSuffix);
 }
 
 Status AuditChain::open() {
@@ -401,7 +401,7 @@ std::vector<std::string> audit_files(const std::string& directory, std::string_v
   for (std::filesystem::directory_iterator at(directory, error); !error && at != end;
        at.increment(error)) {
     const std::string file = at->path().filename().string();
-    const bool is_newest = file == std::string(name).append(kKeptEnd);
+    const bool is_newest = file == std::string(name).append(kRotatedFileSuffix);
     const uint64_t number = is_newest ? UINT64_MAX : log_file_number(file, name);
     if (number != 0) {
       found[number] = directory + "/" + file;
@@ -416,7 +416,7 @@ std::vector<std::string> audit_files(const std::string& directory, std::string_v
 
 AuditLogVerifier::AuditLogVerifier(KnownHashes known)
     : known_(std::move(known)),
-      chain_hash_(known_.initial.empty() ? kAuditStart : known_.initial) {}
+      chain_hash_(known_.initial.empty() ? kInitialChainHash : known_.initial) {}
 
 Status AuditLogVerifier::add(std::string_view text) {
   while (!text.empty()) {
@@ -472,7 +472,8 @@ Status AuditLogVerifier::check_removal(std::string_view body) {
   if (found == std::string_view::npos) {
     return Status::success();
   }
-  const std::string_view previous_hash = body.substr(found + fields.size(), kAuditStart.size());
+  const std::string_view previous_hash =
+      body.substr(found + fields.size(), kInitialChainHash.size());
   if (next_chain_hash(previous_hash, std::exchange(unchecked_body_, {})) != unchecked_hash_) {
     return chain_error(first_, "does not match the hash chain");
   }

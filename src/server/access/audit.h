@@ -27,7 +27,7 @@
 
 namespace quorate::server {
 
-inline constexpr std::string_view kAuditStart =
+inline constexpr std::string_view kInitialChainHash =
     "0000000000000000000000000000000000000000000000000000000000000000";
 
 struct AuditEvent {
@@ -83,7 +83,7 @@ class AuditChain {
   uint64_t file_bytes_ = 0;
   uint64_t rotated_bytes_ = 0;  // as of the last remove_old_files()
   uint64_t next_ = 1;
-  std::string chain_hash_{kAuditStart};
+  std::string chain_hash_{kInitialChainHash};
   uint64_t dropped_ = 0;
   bool has_rotated_ = false;  // since the last remove_old_files()
   bool unsynced_ = false;
@@ -93,10 +93,10 @@ class AuditChain {
 class AuditLog {
  public:
   // The logging of denied requests is rate-limited to one per second, with this burst size.
-  static constexpr int64_t kRefusalsAtOnce = 100;
+  static constexpr int64_t kDenialBurstMax = 100;
   // Requests are logged before they run, with the outcome "asked". These lines are rate-limited per
   // caller, with this burst size. Requests above the limit are logged without their details.
-  static constexpr int64_t kRequestsAtOnce = 1'000;
+  static constexpr int64_t kRequestBurstMax = 1'000;
 
   // Opens the log in `directory` for appending. Its files take at most `bytes_max` bytes together.
   // Returns kCorrupted if a last line is invalid, so that an operator can inspect the file before
@@ -130,8 +130,8 @@ class AuditLog {
   AuditChain changes_;
   AuditChain denials_;
   int64_t current_second_ = 0;
-  int64_t denial_tokens_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
-  // The state of the per-caller rate limit (see kRequestsAtOnce): the time, in seconds, at which
+  int64_t denial_tokens_ = kDenialBurstMax;  // denials that may be logged now (token bucket)
+  // The state of the per-caller rate limit (see kRequestBurstMax): the time, in seconds, at which
   // each caller's token bucket will be full again.
   std::map<std::string, int64_t> bucket_full_at_;
   // Counts how often each event has repeated since the last sync(). The key is the event's caller,

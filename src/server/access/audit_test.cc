@@ -206,14 +206,14 @@ TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the
   audit->record({"ada", "", "POST /access/tokens", "200"});
   audit->sync();
   const auto denial_lines = [this] { return std::ranges::count(all_text(kAuditDenials), '\n'); };
-  EXPECT_EQ(denial_lines(), AuditLog::kRefusalsAtOnce + 1);
+  EXPECT_EQ(denial_lines(), AuditLog::kDenialBurstMax + 1);
   EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
   EXPECT_NE(all_text(kAuditDenials).find("900 more events were not logged"), std::string::npos);
   clock.seconds += 3;
   for (int i = 0; i < 10; ++i) {
     audit->record({"", "", "GET /v1/kv/x", "401", true});
   }
-  EXPECT_EQ(denial_lines(), AuditLog::kRefusalsAtOnce + 4);
+  EXPECT_EQ(denial_lines(), AuditLog::kDenialBurstMax + 4);
 }
 
 TEST_F(AuditTest, repeated_actions_of_one_user_are_logged_as_a_count) {

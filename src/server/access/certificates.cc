@@ -207,7 +207,7 @@ Status ensure_authority(const std::string& directory) {
     return openssl_error("generating a private key");
   }
   const Result<Certificate> certificate =
-      new_unsigned_certificate(key.get(), "Quorate authority", kAuthorityDays);
+      new_unsigned_certificate(key.get(), "Quorate authority", kCaValidityDays);
   RETURN_IF_ERROR(certificate);
   X509* const x509 = certificate->get();
   X509_set_issuer_name(x509, X509_get_subject_name(x509));

@@ -21,7 +21,7 @@
 
 namespace quorate::server {
 
-inline constexpr int kAuthorityDays = 3650;
+inline constexpr int kCaValidityDays = 3650;
 inline constexpr int kCertificateDays = 825;
 
 // Creates and syncs a file. Fails if it exists.

@@ -11,7 +11,7 @@
 namespace quorate::server {
 namespace {
 
-constexpr size_t kRememberedMax = 10'000;
+constexpr size_t kCachedLoginsMax = 10'000;
 // The maximum numbers of queued password checks: in total, for one client address, and for one user
 // at that address. Behind a load balancer, all clients share an address. With low limits, one
 // attacker could fill that address's share of the queue, and all other logins would be refused.
@@ -27,10 +27,10 @@ constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
 
 constexpr Duration kConfirmInterval = Duration::seconds(1);
 // A node serves clients for this long after a confirmation, which is enough for several elections.
-constexpr Duration kConfirmationLasts = Duration::seconds(10);
+constexpr Duration kConfirmationTtl = Duration::seconds(10);
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
-constexpr std::string_view kNobodysHash =
+constexpr std::string_view kDummyPasswordHash =
     "scrypt$14$8$1$AAAAAAAAAAAAAAAAAAAAAA==$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 
 Status wrong_credentials() {
@@ -138,7 +138,7 @@ void NodeAuthenticator::poll(Instant now) {
     if (is_applied) {
       on_confirmed(last.requested_at, now);
     }
-    if (is_applied || !last.index.has_value() || now - last.requested_at >= kConfirmationLasts) {
+    if (is_applied || !last.index.has_value() || now - last.requested_at >= kConfirmationTtl) {
       confirmation_.reset();
     }
   }
@@ -150,7 +150,7 @@ void NodeAuthenticator::poll(Instant now) {
                     .service = state::ServiceId::kMeta,
                     .mode = {},
                     .body = ready_query,
-                    .timeout = kConfirmationLasts / 2,
+                    .timeout = kConfirmationTtl / 2,
                     .is_internal = true},
                    [request = confirmation_](const Status& status, std::string_view,
                                              const state::AnswerOrigin& origin) {
@@ -175,7 +175,7 @@ void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
     }
   }
   if (now >= resumes_at_) {
-    serves_until_ = as_of + kConfirmationLasts;
+    serves_until_ = as_of + kConfirmationTtl;
   }
 }
 
@@ -204,7 +204,7 @@ const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const s
     login_cache_.erase(key);
     return nullptr;
   }
-  if (login_cache_.size() >= kRememberedMax) {
+  if (login_cache_.size() >= kCachedLoginsMax) {
     login_cache_.clear();
   }
   CachedLogin& fresh = login_cache_[key];
@@ -236,11 +236,11 @@ std::string NodeAuthenticator::login_keyspace(const listener::Credentials& crede
 }
 
 void NodeAuthenticator::authenticate(const listener::Credentials& credentials,
-                                     std::string_view peer, Admitted done) {
+                                     std::string_view peer, AuthCallback done) {
   // A stale replica may lack a new user or token, so the client must try another node. A recheck,
   // which has no peer, still fails for good: this replica has known the user before.
   if (!peer.empty() && deps_.placement.state() != nullptr &&
-      (confirmed_at_ == Instant() || deps_.clock.now() >= confirmed_at_ + kConfirmationLasts)) {
+      (confirmed_at_ == Instant() || deps_.clock.now() >= confirmed_at_ + kConfirmationTtl)) {
     done = [this, peer = std::string(peer),
             done = std::move(done)](Result<CallerRef> caller) mutable {
       if (caller.status().code() == Code::kUnauthenticated) {
@@ -288,9 +288,9 @@ Result<CallerRef> NodeAuthenticator::authenticate_token(std::string_view token) 
 }
 
 void NodeAuthenticator::authenticate_user(const listener::Credentials& credentials,
-                                          std::string_view peer, Admitted done) {
+                                          std::string_view peer, AuthCallback done) {
   const CachedLogin* const cached = find(Kind::kUser, credentials.user);
-  const std::string hash = cached == nullptr ? std::string(kNobodysHash) : cached->hash;
+  const std::string hash = cached == nullptr ? std::string(kDummyPasswordHash) : cached->hash;
   const std::string fingerprint = fingerprint_of(credentials);
   const std::string address(peer.substr(0, peer.rfind(':')));
   const auto bypass = cache_bypass_until_.find({address, credentials.user});
@@ -317,7 +317,7 @@ void NodeAuthenticator::authenticate_user(const listener::Credentials& credentia
   if (password_checks_.size() >= kChecksMax || checks_for_address >= kChecksPerAddress ||
       checks_for_user >= kChecksPerUser) {
     if (uses_cache && !peer.empty()) {
-      if (cache_bypass_until_.size() >= kRememberedMax) {
+      if (cache_bypass_until_.size() >= kCachedLoginsMax) {
         cache_bypass_until_.clear();
       }
       cache_bypass_until_[{address, credentials.user}] = deps_.clock.now() + kUncachedAfterRefusal;
@@ -350,7 +350,7 @@ void NodeAuthenticator::start_password_check() {
   // The PasswordHashWorker has refused the job, because its queue is full of new passwords to hash.
   // Fail all waiting logins.
   for (PasswordCheck& check : std::exchange(password_checks_, {})) {
-    for (Admitted& done : check.waiting) {
+    for (AuthCallback& done : check.waiting) {
       done(too_many_checks());
     }
   }
@@ -363,7 +363,7 @@ Result<CallerRef> NodeAuthenticator::result_of_check(bool matches) {
   if (!matches || cached == nullptr || cached->hash != check.hash) {
     return wrong_credentials();
   }
-  if (verified_passwords_.size() >= kRememberedMax) {
+  if (verified_passwords_.size() >= kCachedLoginsMax) {
     verified_passwords_.clear();
   }
   verified_passwords_[check.fingerprint] = check.hash;
@@ -389,7 +389,7 @@ void NodeAuthenticator::finish_password_check(const Result<CallerRef>& result) {
   if (!password_checks_.empty()) {
     start_password_check();
   }
-  for (Admitted& done : finished.waiting) {
+  for (AuthCallback& done : finished.waiting) {
     done(result);
   }
 }

@@ -59,7 +59,7 @@ class NodeAuthenticator final : public listener::Authenticator {
   NodeAuthenticator(const Dependencies& deps, std::string_view root_token);
 
   void authenticate(const listener::Credentials& credentials, std::string_view peer,
-                    Admitted done) override;
+                    AuthCallback done) override;
   void audit(std::string_view caller, std::string_view peer, std::string_view action,
              std::string_view outcome) override;
   // Returns the keyspace that a Redis connection selects at login: the keyspace of the caller's
@@ -89,7 +89,7 @@ class NodeAuthenticator final : public listener::Authenticator {
   [[nodiscard]] Result<CallerRef> authenticate_token(std::string_view token);
   [[nodiscard]] bool is_token(const listener::Credentials& credentials);
   void authenticate_user(const listener::Credentials& credentials, std::string_view peer,
-                         Admitted done);
+                         AuthCallback done);
   void start_password_check();
   [[nodiscard]] Result<CallerRef> result_of_check(bool matches);
   void finish_password_check(const Result<CallerRef>& result);
@@ -113,7 +113,7 @@ class NodeAuthenticator final : public listener::Authenticator {
     std::string address;
     listener::Credentials credentials;
     std::string hash;
-    std::vector<Admitted> waiting = {};
+    std::vector<AuthCallback> waiting = {};
   };
   std::list<PasswordCheck>
       password_checks_;  // a queue; the PasswordHashWorker runs only the first check

@@ -206,32 +206,34 @@ Status restore_step(Backups& backups, const Request& request, const Responder& r
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr http::ParameterDoc kOfGroup = {"group", ParameterLocation::kQuery, "integer",
-                                         "The Raft group. Default: 0."};
-constexpr http::ParameterDoc kOfBackup = {"backup", ParameterLocation::kQuery, "integer",
-                                          "A random number that identifies the backup."};
-constexpr http::ParameterDoc kOfNode = {"node", ParameterLocation::kQuery, "integer",
-                                        "The node that has opened the snapshot."};
-constexpr http::ParameterDoc kOfSurvivor = {"survivor", ParameterLocation::kQuery, "boolean",
-                                            "Read only this node's files; no quorum is needed."};
-constexpr http::ParameterDoc kOfOffset = {"offset", ParameterLocation::kQuery, "integer",
-                                          "The offset of the first byte. Default: 0."};
-constexpr http::ParameterDoc kOfRestore = {"restore", ParameterLocation::kQuery, "integer",
-                                           "A random number that identifies the restore."};
-constexpr http::ParameterDoc kOfCutoffs = {
+constexpr http::ParameterDoc kGroupParameter = {"group", ParameterLocation::kQuery, "integer",
+                                                "The Raft group. Default: 0."};
+constexpr http::ParameterDoc kBackupParameter = {"backup", ParameterLocation::kQuery, "integer",
+                                                 "A random number that identifies the backup."};
+constexpr http::ParameterDoc kNodeParameter = {"node", ParameterLocation::kQuery, "integer",
+                                               "The node that has opened the snapshot."};
+constexpr http::ParameterDoc kSurvivorParameter = {
+    "survivor", ParameterLocation::kQuery, "boolean",
+    "Read only this node's files; no quorum is needed."};
+constexpr http::ParameterDoc kOffsetParameter = {"offset", ParameterLocation::kQuery, "integer",
+                                                 "The offset of the first byte. Default: 0."};
+constexpr http::ParameterDoc kRestoreParameter = {"restore", ParameterLocation::kQuery, "integer",
+                                                  "A random number that identifies the restore."};
+constexpr http::ParameterDoc kCutoffsParameter = {
     "before", ParameterLocation::kQuery, "string",
     "For halted groups, the commands before which the backup ends, such as `1-57-0,4-90-2`."};
-constexpr http::ParameterDoc kPositionParameters[] = {kOfSurvivor, kOfCutoffs};
-constexpr http::ParameterDoc kOpenParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
-                                                  kOfCutoffs};
-constexpr http::ParameterDoc kSnapshotParameters[] = {kOfBackup,   kOfGroup,   kOfNode,
-                                                      kOfSurvivor, kOfCutoffs, kOfOffset};
+constexpr http::ParameterDoc kPositionParameters[] = {kSurvivorParameter, kCutoffsParameter};
+constexpr http::ParameterDoc kOpenParameters[] = {kBackupParameter, kGroupParameter, kNodeParameter,
+                                                  kSurvivorParameter, kCutoffsParameter};
+constexpr http::ParameterDoc kSnapshotParameters[] = {kBackupParameter,  kGroupParameter,
+                                                      kNodeParameter,    kSurvivorParameter,
+                                                      kCutoffsParameter, kOffsetParameter};
 constexpr http::ParameterDoc kLogParameters[] = {
-    kOfBackup,
-    kOfGroup,
-    kOfNode,
-    kOfSurvivor,
-    kOfCutoffs,
+    kBackupParameter,
+    kGroupParameter,
+    kNodeParameter,
+    kSurvivorParameter,
+    kCutoffsParameter,
     {"after", ParameterLocation::kQuery, "integer",
      "The index of the last entry that the client has."},
     {"through", ParameterLocation::kQuery, "integer", "The index of the last entry to return."},
@@ -239,17 +241,17 @@ constexpr http::ParameterDoc kLogParameters[] = {
      "Expected timestamp of entry `after`, to verify the log."}};
 constexpr http::ParameterDoc kArchiveParameters[] = {
     {"archive", ParameterLocation::kPath, "string", "The name of the archive."}};
-constexpr http::ParameterDoc kRevisionParameters[] = {kOfGroup};
-constexpr http::ParameterDoc kStepParameters[] = {kOfRestore, kOfGroup};
+constexpr http::ParameterDoc kRevisionParameters[] = {kGroupParameter};
+constexpr http::ParameterDoc kStepParameters[] = {kRestoreParameter, kGroupParameter};
 constexpr http::ParameterDoc kBeginParameters[] = {
-    kOfRestore,
-    kOfGroup,
+    kRestoreParameter,
+    kGroupParameter,
     {"only_users", ParameterLocation::kQuery, "boolean",
      "Keep the data; only restore users and API tokens, and advance the fencing tokens."}};
 constexpr http::ParameterDoc kLoadParameters[] = {
-    kOfRestore,
-    kOfGroup,
-    kOfOffset,
+    kRestoreParameter,
+    kGroupParameter,
+    kOffsetParameter,
     {"last", ParameterLocation::kQuery, "boolean", "True if this is the last piece of the image."},
     {"level", ParameterLocation::kQuery, "integer",
      "The format level of the image being restored. Default: 0."}};

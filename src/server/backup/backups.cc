@@ -13,9 +13,9 @@ namespace {
 
 constexpr size_t kSnapshotPieceBytes = 1024 * 1024;
 constexpr Duration kReadTimeout = Duration::seconds(3);
-constexpr Duration kReadersInterval = Duration::millis(500);
+constexpr Duration kRetentionUpdateInterval = Duration::millis(500);
 // A backup may stall for this long, for example behind a slow upload, before its files are closed.
-constexpr Duration kBackupSilenceMax = Duration::seconds(600);
+constexpr Duration kBackupIdleTimeout = Duration::seconds(600);
 // The maximum number of concurrent backups, each of which keeps old snapshot files on the disk. At
 // the limit, a new backup evicts the one that has been idle the longest.
 constexpr size_t kBackupsMax = 8;
@@ -23,14 +23,14 @@ constexpr size_t kBackupsMax = 8;
 // snapshot. The timeout is reset as long as the node is busy writing another group's snapshot.
 constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
 // The cluster status shows a warning if a backup archive is this far behind the log.
-constexpr Duration kArchiveLagWarned = Duration::seconds(900);
+constexpr Duration kArchiveLagWarnThreshold = Duration::seconds(900);
 
 constexpr std::string_view kArchivePrefix = "archive/";
 
 std::string encode_read(const Backups::ReadRequest& read) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(kAsksForBackup);
+  writer.u8(kBackupRequestTag);
   writer.u8(static_cast<uint8_t>(read.kind));
   writer.id(read.group);
   writer.u64(read.backup_id);
@@ -264,7 +264,7 @@ void Backups::fetch_index(GroupId group, const Cutoffs& halted,
 
 // ---- choosing a node ----------------------------------------------------------------------------
 
-void Backups::read(const ReadRequest& read, NodeId node, Answered done) {
+void Backups::read(const ReadRequest& read, NodeId node, ResponseCallback done) {
   if (read.is_survivor) {
     return done(read_local(read));
   }
@@ -307,7 +307,7 @@ std::vector<NodeId> Backups::replicas_of(GroupId group) const {
 // that the client retries: the unavailable node may still have entries that the others have
 // dropped.
 void Backups::read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
-                        Answered done) {
+                        ResponseCallback done) {
   if (nodes.empty()) {
     return done(failure.ok() ? Status(Code::kUnavailable,
                                       "no replica of " + group_name(read.group) + " responds")
@@ -379,7 +379,7 @@ Result<std::string> Backups::read_local(const ReadRequest& read) {
   }
   const auto backup = backups_.find(read.backup_id);
   if (backup != backups_.end()) {
-    backup->second.expires_at = now_ + kBackupSilenceMax;
+    backup->second.expires_at = now_ + kBackupIdleTimeout;
   }
   node::Group* const group = deps_.node.group(read.group);
   if (read.kind == ReadRequest::Kind::kCheck) {
@@ -427,7 +427,7 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
   // been registered just now, so first mark the entries that it has yet to copy as retained.
   update_log_retention();
   ActiveBackup& backup = backups_[read.backup_id];
-  backup.expires_at = now_ + kBackupSilenceMax;
+  backup.expires_at = now_ + kBackupIdleTimeout;
   const Index min_index = read.is_survivor || is_halted ? Index() : group.applied();
   Snapshot& snapshot =
       backup.snapshots.try_emplace(read.group, Snapshot{min_index, now_ + kSnapshotStartTimeout})
@@ -581,7 +581,7 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
   if (std::exchange(log_bytes_max_, log_bytes_max) == log_bytes_max && now < update_at_) {
     return;
   }
-  update_at_ = now + kReadersInterval;
+  update_at_ = now + kRetentionUpdateInterval;
   std::erase_if(backups_, [now](const auto& each) { return each.second.expires_at <= now; });
   update_log_retention();
 }
@@ -674,7 +674,7 @@ void Backups::add_warnings(std::vector<std::string>& warnings) const {
       has_gap |=
           archive.position.indexes[number] < deps_.node.storage().wal().compacted(GroupId(number));
     }
-    if (has_gap || lag_millis >= kArchiveLagWarned.millis()) {
+    if (has_gap || lag_millis >= kArchiveLagWarnThreshold.millis()) {
       warnings.push_back(
           "The archive " + name + " is " + std::to_string(lag_millis / 1'000) +
           " s behind, and this node " + (has_gap ? "no longer has all the log" : "keeps the log") +

@@ -80,7 +80,7 @@ class Backups {
   };
   using Cutoffs = std::map<GroupId, node::CommandId>;
   using Done = UniqueFunction<void(const Status&)>;
-  using Answered = UniqueFunction<void(Result<std::string>)>;
+  using ResponseCallback = UniqueFunction<void(Result<std::string>)>;
 
   // The objects in `deps` must outlive this one.
   explicit Backups(const Dependencies& deps) : deps_(deps), meta_(deps.node) {}
@@ -94,7 +94,7 @@ class Backups {
                      UniqueFunction<void(Result<ClusterLogPosition>)> done);
   // Reads from a snapshot or a log on `node` (see ReadRequest::Kind). If `node` is zero, any
   // suitable node is chosen.
-  void read(const ReadRequest& read, NodeId node, Answered done);
+  void read(const ReadRequest& read, NodeId node, ResponseCallback done);
   // Serves a read that another node has forwarded.
   [[nodiscard]] std::string handle_peer_request(std::string_view request);
   void store_archive(const std::string& name, const ArchiveProgress& archive, Done done);
@@ -140,7 +140,8 @@ class Backups {
   [[nodiscard]] std::vector<NodeId> replicas_of(GroupId group) const;
   [[nodiscard]] bool is_down(NodeId node) const;
   [[nodiscard]] std::vector<NodeId> live_replicas_of(GroupId group) const;
-  void read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure, Answered done);
+  void read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
+                 ResponseCallback done);
   [[nodiscard]] Result<std::string> read_local(const ReadRequest& read);
   [[nodiscard]] Result<std::string> open(const ReadRequest& read, node::Group& group);
   [[nodiscard]] bool awaits_new_snapshot(Snapshot& snapshot, node::Group& group);

@@ -164,7 +164,7 @@ void BusyLocksHandler::bind(http::Router& router) {
 std::string BusyLocksHandler::encode(const LockFilter& filter) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(kAsksForLocks);
+  writer.u8(kLocksRequestTag);
   writer.varint(filter.domain.value());
   writer.varint(filter.limit);
   writer.bytes(filter.prefix);
@@ -174,7 +174,7 @@ std::string BusyLocksHandler::encode(const LockFilter& filter) {
 std::string BusyLocksHandler::handle_peer_request(std::string_view request) const {
   Reader reader(request);
   LockFilter filter;
-  const bool has_expected_kind = reader.u8() == kAsksForLocks;
+  const bool has_expected_kind = reader.u8() == kLocksRequestTag;
   filter.domain = reader.id<lock::DomainId>();
   filter.limit = std::min(reader.varint(), kRowsMax);
   filter.prefix = std::string(reader.bytes());

@@ -112,8 +112,8 @@ using state::ServiceId;
 
 namespace {
 
-constexpr Duration kHeardFor = Duration::seconds(3);
-constexpr size_t kLeaderlessShown = 100;
+constexpr Duration kNodeSampleTtl = Duration::seconds(3);
+constexpr size_t kLeaderlessListedMax = 100;
 
 std::string json_of(std::string_view text) {
   std::string json;
@@ -143,7 +143,7 @@ void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
   std::string leaderless;
   size_t count = 0;
   for (const http::GroupStatus& group : status.groups) {
-    if (group.leader.none() && ++count <= kLeaderlessShown) {
+    if (group.leader.none() && ++count <= kLeaderlessListedMax) {
       if (!leaderless.empty()) {
         leaderless += ",";
       }
@@ -218,7 +218,7 @@ void ClusterMetricsView::add_sample(NodeSample sample, Instant now) {
 
 void ClusterMetricsView::remove_stale_samples(Instant now) {
   std::erase_if(nodes_,
-                [now](const auto& node) { return now - node.second.received_at > kHeardFor; });
+                [now](const auto& node) { return now - node.second.received_at > kNodeSampleTtl; });
 }
 
 const NodeSample* ClusterMetricsView::latest_sample(NodeId node) const {

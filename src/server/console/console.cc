@@ -16,15 +16,16 @@ namespace quorate::server {
 namespace {
 
 constexpr Duration kSecond = Duration::seconds(1);
-constexpr Duration kAskAt = Duration::millis(100);
-constexpr Duration kPublishAt = Duration::millis(300);
+constexpr Duration kRequestTimeOffset = Duration::millis(100);
+constexpr Duration kPublishTimeOffset = Duration::millis(300);
 // The maximum number of events in one sample. Any further events are sent in later samples.
-constexpr size_t kEventsAtOnce = 100;
+constexpr size_t kEventsPerSampleMax = 100;
 // A node normally fetches the metrics of all its peers once a second. With more than
-// kPeersAskedOften peers, it fetches them only every kRarely seconds, unless its web console is
-// open in a browser. ClusterMetricsView keeps each sample long enough to last until the next fetch.
-constexpr size_t kPeersAskedOften = 16;
-constexpr int64_t kRarely = 3;
+// kFastPollPeersMax peers, it fetches them only every kSlowPollSeconds seconds, unless its web
+// console is open in a browser. ClusterMetricsView keeps each sample long enough to last until the
+// next fetch.
+constexpr size_t kFastPollPeersMax = 16;
+constexpr int64_t kSlowPollSeconds = 3;
 
 constexpr http::RouteDoc kSlowLogText = {
     .method = http::Method::kGet,
@@ -92,7 +93,7 @@ void Console::list_slow_commands(const http::Responder& responder) {
     json.end_array().end_object();
     responder.send({.body = body + "\n"});
   };
-  const std::string request(1, static_cast<char>(kAsksForSlowLog));
+  const std::string request(1, static_cast<char>(kSlowLogRequestTag));
   add(deps_.node.id(), handle_peer_request(request));
   for (const NodeId peer : peers) {
     deps_.node.dispatcher().query_node(peer, request, kSecond,
@@ -115,13 +116,14 @@ void Console::run_at(Duration offset, void (Console::*step)()) {
 void Console::take_sample() {
   sampler_.collect();
   handle_sample(sampler_.sample());
-  run_at(kAskAt, &Console::request_samples);
+  run_at(kRequestTimeOffset, &Console::request_samples);
 }
 
 void Console::request_samples() {
-  run_at(kPublishAt, &Console::publish);
+  run_at(kPublishTimeOffset, &Console::publish);
   const int64_t second = deps_.clock.wall().millis() / 1'000;
-  if (peers_.size() > kPeersAskedOften && !live_.has_subscribers() && second % kRarely != 0) {
+  if (peers_.size() > kFastPollPeersMax && !live_.has_subscribers() &&
+      second % kSlowPollSeconds != 0) {
     return;
   }
   for (const NodeId peer : peers_) {
@@ -138,26 +140,26 @@ void Console::request_samples() {
 }
 
 std::string Console::handle_peer_request(std::string_view request) const {
-  if (request.starts_with(static_cast<char>(kAsksForLocks))) {
+  if (request.starts_with(static_cast<char>(kLocksRequestTag))) {
     return busy_locks_.handle_peer_request(request);
   }
-  if (request.starts_with(static_cast<char>(kAsksForTransfer))) {
+  if (request.starts_with(static_cast<char>(kTransferRequestTag))) {
     return handle_transfer_request(deps_.node, request);
   }
-  if (request.starts_with(static_cast<char>(kAsksForCache))) {
+  if (request.starts_with(static_cast<char>(kCacheStatsRequestTag))) {
     return handle_usage_request(deps_.node, request);
   }
-  if (request.starts_with(static_cast<char>(kAsksForClients)) ||
-      request.starts_with(static_cast<char>(kAsksForCursor)) ||
-      request.starts_with(static_cast<char>(kAsksForSentinel)) ||
-      request.starts_with(static_cast<char>(kAsksForInterrupt)) ||
-      request.starts_with(static_cast<char>(kAsksForPause))) {
+  if (request.starts_with(static_cast<char>(kClientsRequestTag)) ||
+      request.starts_with(static_cast<char>(kCursorRequestTag)) ||
+      request.starts_with(static_cast<char>(kSentinelRequestTag)) ||
+      request.starts_with(static_cast<char>(kInterruptRequestTag)) ||
+      request.starts_with(static_cast<char>(kPauseRequestTag))) {
     if (!redis_handler_) {
       return "";
     }
     return redis_handler_(request);
   }
-  if (request.starts_with(static_cast<char>(kAsksForSlowLog))) {
+  if (request.starts_with(static_cast<char>(kSlowLogRequestTag))) {
     if (redis_handler_) {
       return redis_handler_(request);
     }
@@ -166,7 +168,7 @@ std::string Console::handle_peer_request(std::string_view request) const {
   if (const auto handler = handlers_.find(Reader(request).u8()); handler != handlers_.end()) {
     return handler->second(request);
   }
-  if (request.starts_with(static_cast<char>(kAsksForMetrics))) {
+  if (request.starts_with(static_cast<char>(kMetricsRequestTag))) {
     std::string text;
     admin_.metrics().write(text);
     return text;
@@ -180,7 +182,7 @@ std::string Console::handle_peer_request(std::string_view request) const {
   const uint64_t last_event = is_same_process ? sample_request->last_event : 0;
   for (const ClusterEvent& event : feed_contents_.events.events()) {
     if (event.node == sample.node && event.number > last_event &&
-        sample.events.size() < kEventsAtOnce) {
+        sample.events.size() < kEventsPerSampleMax) {
       sample.events.push_back(event);
     }
   }

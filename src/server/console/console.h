@@ -37,7 +37,7 @@ class Console {
 
   [[nodiscard]] const ClusterMetricsView& view() const { return view_; }
   // Sets the handler for requests from the Redis front end (RespTopology) of other nodes. For
-  // example, they ask for this node's part of CLIENT LIST (kAsksForClients).
+  // example, they ask for this node's part of CLIENT LIST (kClientsRequestTag).
   void set_redis_handler(std::function<std::string(std::string_view)> handler) {
     redis_handler_ = std::move(handler);
   }
@@ -46,7 +46,7 @@ class Console {
     sampler_.set_redis(frontend);
     prompt_.set_port(frontend, port);
   }
-  // Sets the handler for other nodes' requests of one kind, such as kAsksForBackup.
+  // Sets the handler for other nodes' requests of one kind, such as kBackupRequestTag.
   void set_handler(uint8_t kind, std::function<std::string(std::string_view)> handler) {
     handlers_[kind] = std::move(handler);
   }

@@ -20,8 +20,8 @@ constexpr Duration kLeaderlessGrace = Duration::seconds(2);
 // back. Every other node remembers the change for this long, in case it becomes that leader and
 // must record the event. In addition, a node records no such events for this long after its own
 // startup.
-constexpr Duration kOthersRecord = Duration::seconds(5);
-constexpr Duration kBehind = Duration::seconds(1);
+constexpr Duration kUnrecordedEventTtl = Duration::seconds(5);
+constexpr Duration kLagThreshold = Duration::seconds(1);
 
 std::string title_of(NodeId node) { return "Node " + std::to_string(node.value()); }
 
@@ -31,8 +31,8 @@ std::string pluralize(uint64_t count, const std::string& singular, const std::st
 
 // Formats groups for a title, such as "group 41", "groups 3, 7 and 12" or "14 groups".
 std::string describe_groups(const std::vector<GroupId>& groups) {
-  constexpr size_t kNamed = 4;
-  if (groups.size() > kNamed) {
+  constexpr size_t kGroupsListedMax = 4;
+  if (groups.size() > kGroupsListedMax) {
     return std::to_string(groups.size()) + " groups";
   }
   std::string text = groups.size() == 1 ? "group " : "groups ";
@@ -220,7 +220,7 @@ void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& no
   if (node.changed_at == Instant::never()) {
     node.changed_at = update.now;
   }
-  if (update.now - started_at_ >= kOthersRecord && is_meta_leader(update.status)) {
+  if (update.now - started_at_ >= kUnrecordedEventTtl && is_meta_leader(update.status)) {
     const std::string name = title_of(now.id);
     if (now.alive) {
       add(Severity::kNote, "up", name + " responds again");
@@ -231,8 +231,8 @@ void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& no
       add(Severity::kWarning, "down", name + " does not respond",
           led == 0 ? "" : "It led " + pluralize(led, "group", "groups"));
     }
-  } else if (update.now - started_at_ >= kOthersRecord &&
-             update.now - node.changed_at < kOthersRecord) {
+  } else if (update.now - started_at_ >= kUnrecordedEventTtl &&
+             update.now - node.changed_at < kUnrecordedEventTtl) {
     return;  // this node may still become the meta leader, and must then record the change
   }
   node.alive = now.alive;
@@ -242,7 +242,7 @@ void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& no
 void EventDetector::check_lag(const http::NodeStatus& now, ObservedNode& node,
                               const StatusUpdate& update) {
   const auto lag = update.lags.find(now.id);
-  const bool is_lagging = lag != update.lags.end() && lag->second >= kBehind && now.alive;
+  const bool is_lagging = lag != update.lags.end() && lag->second >= kLagThreshold && now.alive;
   if (is_lagging && node.lagging_since == Instant::never()) {
     node.lagging_since = update.now - lag->second;
   }

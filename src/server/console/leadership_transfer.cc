@@ -11,7 +11,7 @@ namespace quorate::server {
 std::string encode_transfer(GroupId group, NodeId target) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(kAsksForTransfer);
+  writer.u8(kTransferRequestTag);
   writer.id(group);
   writer.id(target);
   return bytes;
@@ -19,7 +19,7 @@ std::string encode_transfer(GroupId group, NodeId target) {
 
 std::string handle_transfer_request(node::Node& node, std::string_view request) {
   Reader reader(request);
-  const bool has_expected_kind = reader.u8() == kAsksForTransfer;
+  const bool has_expected_kind = reader.u8() == kTransferRequestTag;
   const GroupId id = reader.id<GroupId>();
   const NodeId target = reader.id<NodeId>();
   Status status(Code::kCorrupted, "cannot decode a leadership transfer request");

@@ -17,7 +17,7 @@ constexpr size_t kEventsInSnapshot = 200;  // also the limit for one update
 // Each update is encoded separately for each stream, without yielding.
 constexpr ptrdiff_t kStreamsPerUserMax = 128;
 // How often the rights of each stream's client are checked again.
-constexpr int64_t kCheckSeconds = 10;
+constexpr int64_t kRightsRecheckSeconds = 10;
 
 bool may_see(const ClusterEvent& event, const Caller* caller) {
   const Caller::AccessScope scope = {static_cast<uint8_t>(event.service)};
@@ -173,7 +173,7 @@ void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::stri
   const std::string id = std::to_string(contents_.second);
   std::erase_if(streams_, [&](ClientStream& stream) {
     const CallerRef& caller = stream.responder.request().caller;
-    if (caller != stream.caller && contents_.second % kCheckSeconds == 0) {
+    if (caller != stream.caller && contents_.second % kRightsRecheckSeconds == 0) {
       stream.body->finish();
       return true;
     }

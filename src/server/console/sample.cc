@@ -81,7 +81,7 @@ void decode_lag(Reader& reader, LagSample& lag) {
 std::string encode(const SampleRequest& request) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(kAsksForSample);
+  writer.u8(kSampleRequestTag);
   writer.stamp(request.started_at);
   writer.varint(request.last_event);
   return bytes;
@@ -89,7 +89,7 @@ std::string encode(const SampleRequest& request) {
 
 Result<SampleRequest> decode_sample_request(std::string_view bytes) {
   Reader reader(bytes);
-  const bool has_expected_kind = reader.u8() == kAsksForSample;
+  const bool has_expected_kind = reader.u8() == kSampleRequestTag;
   SampleRequest request;
   request.started_at = reader.stamp();
   request.last_event = reader.varint();

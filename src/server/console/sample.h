@@ -55,24 +55,25 @@ struct NodeSample {
 };
 
 // The first byte of a request from one node to another says what the request asks for.
-inline constexpr uint8_t kAsksForSample = 1;
-inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks_handler.h
-inline constexpr uint8_t kAsksForTransfer = 3;  // leadership_transfer.h
-inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
-inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
-inline constexpr uint8_t kAsksForCursor = 7;    // a SCAN cursor (u64); returns its position
-inline constexpr uint8_t kAsksForSentinel = 8;  // returns the address of the Sentinel port
+inline constexpr uint8_t kSampleRequestTag = 1;
+inline constexpr uint8_t kLocksRequestTag = 2;     // busy_locks_handler.h
+inline constexpr uint8_t kTransferRequestTag = 3;  // leadership_transfer.h
+inline constexpr uint8_t kClientsRequestTag = 5;   // the lines of CLIENT LIST
+inline constexpr uint8_t kMetricsRequestTag = 6;   // the text for Prometheus
+inline constexpr uint8_t kCursorRequestTag = 7;    // a SCAN cursor (u64); returns its position
+inline constexpr uint8_t kSentinelRequestTag = 8;  // returns the address of the Sentinel port
 // Forwards CLIENT PAUSE. The request has the milliseconds (varint), and whether reads pause too
-// (u8). The response is the single byte kAsksForPause.
-inline constexpr uint8_t kAsksForPause = 9;
-inline constexpr uint8_t kAsksForBackup = 10;   // server/backup/backups.h
-inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
+// (u8). The response is the single byte kPauseRequestTag.
+inline constexpr uint8_t kPauseRequestTag = 9;
+inline constexpr uint8_t kBackupRequestTag = 10;   // server/backup/backups.h
+inline constexpr uint8_t kSlowLogRequestTag = 11;  // returns a JSON array
 // Forwards CLIENT KILL or CLIENT UNBLOCK. The request has the command's words, each as a byte
-// string. The response is the byte kAsksForInterrupt and the number of affected clients (varint).
-inline constexpr uint8_t kAsksForInterrupt = 12;
-inline constexpr uint8_t kAsksForSkipVote = 13;    // server/skip_voting.h
-inline constexpr uint8_t kAsksForReplyPiece = 14;  // resp/client/large_replies.h
-// The value 4 is taken by kAsksForCache (server/cache_service_host.h).
+// string. The response is the byte kInterruptRequestTag and the number of affected clients
+// (varint).
+inline constexpr uint8_t kInterruptRequestTag = 12;
+inline constexpr uint8_t kSkipVoteRequestTag = 13;    // server/skip_voting.h
+inline constexpr uint8_t kReplyPieceRequestTag = 14;  // resp/client/large_replies.h
+// The value 4 is taken by kCacheStatsRequestTag (server/cache_service_host.h).
 
 struct SampleRequest {
   Stamp started_at;         // the asked node's start time, since event numbers restart with it

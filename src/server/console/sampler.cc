@@ -22,7 +22,7 @@ using state::ServiceId;
 constexpr std::string_view kHttpSeconds = "quorate_http_request_seconds";
 
 // These commands access no key, so the web console does not count them as traffic of any service.
-constexpr std::string_view kOwnCommands[] = {
+constexpr std::string_view kKeylessCommands[] = {
     "acl",       "asking", "auth",   "client", "cluster", "command", "config", "echo", "function",
     "hello",     "info",   "kv.use", "lolwut", "memory",  "module",  "ping",   "quit", "readonly",
     "readwrite", "reset",  "role",   "script", "select",  "slowlog", "time",   "wait"};
@@ -46,8 +46,8 @@ struct RequestTotals {
 
 std::optional<TrafficClass> classify_command(std::string_view command) {
   const std::string_view first = command.substr(0, command.find('|'));
-  if (command.empty() || std::find(std::begin(kOwnCommands), std::end(kOwnCommands), first) !=
-                             std::end(kOwnCommands)) {
+  if (command.empty() || std::find(std::begin(kKeylessCommands), std::end(kKeylessCommands),
+                                   first) != std::end(kKeylessCommands)) {
     return std::nullopt;
   }
   for (const verb::ServiceInfo& service : all_services()) {

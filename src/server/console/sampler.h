@@ -118,10 +118,10 @@ class LagMonitor {
     Index index;  // the follower has lacked this entry since `since`
     Instant since;
   };
-  using Marks = std::map<std::pair<GroupId, NodeId>, IndexSample>;
+  using IndexSamples = std::map<std::pair<GroupId, NodeId>, IndexSample>;
 
-  Marks previous_;
-  Marks marks_;
+  IndexSamples previous_;
+  IndexSamples marks_;
   Instant now_;
   Duration max_lag_;
 };

@@ -39,13 +39,13 @@ namespace quorate::service::cache {
 // Identifies one attempt to load a value. Each attempt for a key has a different number.
 using LoadAttemptId = StrongInteger<struct LoadTag, uint64_t>;
 
-inline constexpr const char* kLoadAgain =
+inline constexpr const char* kStaleLoadError =
     "the key has changed since load, or the lease has expired: load again";
 
 // While a client loads a missing value, the key holds this placeholder, with the client's lease as
 // its TTL. The loaded value is stored only if the placeholder is still there, so any other write to
 // the key revokes the client's right to store it.
-inline constexpr std::string_view kLoadingMark("\x00\xffload!\x01", 8);
+inline constexpr std::string_view kLoadingPlaceholder("\x00\xffload!\x01", 8);
 
 inline constexpr Rule kExpires = {.remaining_field = "ttl"};
 inline constexpr Rule kShownIfSet = {.omit_default = true};

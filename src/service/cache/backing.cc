@@ -17,7 +17,7 @@ Fence fence_for(uint64_t fencing_token) {
   if (MUTANT(cache_stores_take_late_writes)) {
     return {};
   }
-  return {.domain = kv::kCacheFences,
+  return {.domain = kv::kCacheFenceDomain,
           .lock = kWriteBackFence,
           .token = Token(coherence::term_of_number(fencing_token).value())};
 }

@@ -48,7 +48,7 @@ kv::Expiration expiration_of(Duration ttl, const Region& region) {
 // The version of a value is the revision of its last write. The key-value store's per-key version
 // counter is unsuitable, because it starts at 1 again after the key has expired or was deleted.
 Entry entry_of(std::string_view key, const kv::Item& item) {
-  if (item.value == kLoadingMark || item.is_collection()) {
+  if (item.value == kLoadingPlaceholder || item.is_collection()) {
     return Entry{.key = key};
   }
   return Entry{key, item.value, item.modified.value(), item.expires};
@@ -404,12 +404,12 @@ void Caches::load_unlogged(uint64_t id, const std::shared_ptr<PendingLoad>& pend
 }
 
 // After a cache miss, only one client should load the value. Clients compete for that right by
-// writing a placeholder (kLoadingMark) if the key is absent. The placeholder expires with the
-// lease.
+// writing a placeholder (kLoadingPlaceholder) if the key is absent. The placeholder expires with
+// the lease.
 void Caches::claim_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load) {
   kv_.write(kv::Put{.keyspace = *pending_load->keyspace,
                     .key = pending_load->verb->key,
-                    .value = kLoadingMark,
+                    .value = kLoadingPlaceholder,
                     .lifetime = kv::Expiration::with_ttl(pending_load->verb->lease),
                     .condition = {.kind = kv::WriteCondition::Kind::kAbsent}},
             {.timeout = pending_load->timeout,
@@ -473,7 +473,7 @@ uint64_t Caches::run(const CompleteLoad& verb, const Region& region, const CallO
               if (written.ok()) {
                 done(PutResult{written->revision.value()}, origin);
               } else if (is_claim_lost) {
-                done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
+                done(Status(Code::kPreconditionFailed, kStaleLoadError), origin);
               } else {
                 done(written.status(), origin);
               }
@@ -781,7 +781,7 @@ void Caches::run_unlogged(const CompleteLoad& verb, const Region& region,
                             } else if (answer.succeeded) {
                               done(PutResult{answer.number}, origin);
                             } else {
-                              done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
+                              done(Status(Code::kPreconditionFailed, kStaleLoadError), origin);
                             }
                           });
 }

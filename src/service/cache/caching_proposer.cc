@@ -122,7 +122,7 @@ PeekResult extract_kv_value(std::string& answer) {
   if (error != nullptr && error->code() != Code::kNotFound) {
     return PeekResult::kNothing;  // e.g. the key is a hash; a normal read reports the error
   }
-  if (found == nullptr || !found->item.found() || found->item.value == kLoadingMark) {
+  if (found == nullptr || !found->item.found() || found->item.value == kLoadingPlaceholder) {
     return PeekResult::kAbsent;
   }
   const std::string_view value = found->item.value;

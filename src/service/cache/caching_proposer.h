@@ -42,7 +42,7 @@ class ReadFanOut {
     if (std::exchange(is_starting_, true)) {
       return;
     }
-    while (next_ < count_ && in_flight_ < kTogether && failure_.ok()) {
+    while (next_ < count_ && in_flight_ < kReadsInFlightMax && failure_.ok()) {
       ++in_flight_;
       start(next_++);
     }
@@ -77,7 +77,7 @@ class ReadFanOut {
   }
 
  private:
-  static constexpr size_t kTogether = 16;
+  static constexpr size_t kReadsInFlightMax = 16;
 
   const size_t count_;
   size_t next_ = 0;

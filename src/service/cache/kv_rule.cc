@@ -76,8 +76,8 @@ class TouchedKeyCollector {
  private:
   void add(kv::KeyspaceId keyspace, std::string_view key) {
     // Listing up to a million keys would block the event loop for too long.
-    constexpr size_t kLinesMax = 100'000;
-    if (out_.lines.size() < kLinesMax) {
+    constexpr size_t kCacheLinesMax = 100'000;
+    if (out_.lines.size() < kCacheLinesMax) {
       out_.lines.push_back(cache_line_of(keyspace, key));
     } else {
       out_.all_lines = true;

@@ -21,10 +21,10 @@ constexpr Duration kAccessLease = Duration::seconds(5);
 // The maximum number of retries after the backing store has rejected a fencing number as too old.
 // The store may track one number for several keys, so an access to a different key can cause such a
 // rejection.
-constexpr int kOvertakenMax = 10;
+constexpr int kStaleFenceRetriesMax = 10;
 
 bool should_retry_fenced(const Status& status, int fence_retries) {
-  return status.code() == Code::kPreconditionFailed && fence_retries < kOvertakenMax;
+  return status.code() == Code::kPreconditionFailed && fence_retries < kStaleFenceRetriesMax;
 }
 // The backing store rejects an access (kPreconditionFailed) if it has seen a newer fencing number.
 // For a load, the client gets kUnavailable instead, because a load is safe to retry.

@@ -534,7 +534,7 @@ TEST_F(UnloggedRegionsTest, a_region_whose_values_cannot_be_saved_is_removed_onl
 TEST_F(UnloggedRegionsTest,
        clients_cannot_use_the_fencing_tokens_or_drop_the_keyspace_of_a_write_back_cache) {
   Status status;
-  caches.kv_api().write(kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
+  caches.kv_api().write(kv::Put{.key = "k"}, {.fence = {kv::kCacheFenceDomain, "any", Token(9)}},
                         [&](const Result<kv::PutResult>& written, const AnswerOrigin&) {
                           status = written.status();
                         });

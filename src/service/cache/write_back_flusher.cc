@@ -10,15 +10,15 @@ namespace {
 
 constexpr Duration kSaveCheckInterval = Duration::millis(20);
 // The maximum number of a region's dirty values that one poll starts writing to the backing store.
-constexpr size_t kSavedTogether = 500;
+constexpr size_t kSavesPerPollMax = 500;
 // The maximum number of running saves for one region. Each holds a copy of its value in memory.
-constexpr size_t kSavesInFlightMax = 4 * kSavedTogether;
-constexpr int kOrphanTries = 3;
+constexpr size_t kSavesInFlightMax = 4 * kSavesPerPollMax;
+constexpr int kOrphanSaveAttempts = 3;
 // The pause after the backing store has rejected a value. Such a rejection, for example for an
 // exceeded quota, usually lasts until an operator acts, so a fast retry would not help.
-constexpr Duration kPauseAfterRefusal = Duration::seconds(1);
+constexpr Duration kRejectionBackoff = Duration::seconds(1);
 
-constexpr std::string_view kSavingWork = "cache_save";
+constexpr std::string_view kSaveRetryLabel = "cache_save";
 
 }  // namespace
 
@@ -50,7 +50,7 @@ void WriteBackFlusher::poll(Instant now) {
   now_ = now;
   std::erase_if(paused_until_, [now](const auto& pause) { return pause.second <= now; });
   for (const DirtyValue& dirty_value : front_->store().take_orphans()) {
-    save_orphan(dirty_value, kOrphanTries);
+    save_orphan(dirty_value, kOrphanSaveAttempts);
   }
   for (const auto& [region_id, name, epoch] : front_->store().unsaved_regions()) {
     if (paused_until_.contains(region_id)) {
@@ -59,7 +59,7 @@ void WriteBackFlusher::poll(Instant now) {
     regions_.find_with_min_epoch(
         name, epoch, lifetime_.guard([this](const Status& status, const Region& region) {
           if (!status.ok()) {
-            proposer_.note_retry(kSavingWork, status);
+            proposer_.note_retry(kSaveRetryLabel, status);
           } else {
             save_region(region);
           }
@@ -84,7 +84,7 @@ void WriteBackFlusher::save_region(const Region& region) {
   const size_t in_flight = in_flight_.contains(region_id) ? in_flight_.at(region_id) : 0;
   const size_t free_slots = kSavesInFlightMax - std::min(in_flight, kSavesInFlightMax);
   for (const DirtyValue& dirty_value : front_->store().take_unsaved(
-           region_id, dirty_before, std::min(free_slots, kSavedTogether))) {
+           region_id, dirty_before, std::min(free_slots, kSavesPerPollMax))) {
     save(region, dirty_value, lifetime_.guard([this, dirty_value](const Status& status, bool) {
       on_save_done(dirty_value, status);
     }));
@@ -102,10 +102,10 @@ void WriteBackFlusher::on_save_done(const DirtyValue& dirty_value, const Status&
                           (info_of(status.code()).retry == RetrySafety::kNo &&
                            status.code() != Code::kPreconditionFailed);
   if (is_refused) {
-    paused_until_[dirty_value.region] = now_ + kPauseAfterRefusal;
+    paused_until_[dirty_value.region] = now_ + kRejectionBackoff;
   }
-  proposer_.note_retry(kSavingWork, status.with_message("region " + dirty_value.region_name + ": " +
-                                                        status.message()));
+  proposer_.note_retry(kSaveRetryLabel, status.with_message("region " + dirty_value.region_name +
+                                                            ": " + status.message()));
   front_->store().on_save_result(
       dirty_value, is_refused ? WriteBackOutcome::kRefused : WriteBackOutcome::kFailed,
       status.message());

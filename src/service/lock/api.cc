@@ -13,7 +13,7 @@ namespace {
 
 // A node normally learns from its own replica that a client's wait for a lock has ended. Without a
 // replica, it polls the group's leader. This is the minimum interval between two polls.
-constexpr Duration kWaitAskPause = Duration::millis(20);
+constexpr Duration kWaitPollIntervalMin = Duration::millis(20);
 // The interval of a periodic check of all waiting calls. It catches calls that are overdue, and
 // outcomes that were missed because the local replica was replaced or a notification was lost.
 constexpr Duration kWaitCheckInterval = Duration::seconds(1);
@@ -22,7 +22,7 @@ constexpr Duration kWaitCheckInterval = Duration::seconds(1);
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
 // The number of network round trips that are added to kHeartbeatTimeout. They cover the trip to the
 // leader, the leader's trip to its quorum, and a margin for delayed packets.
-constexpr int kHeartbeatTrips = 4;
+constexpr int kHeartbeatRoundTrips = 4;
 
 Status lease_lost_error() {
   return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
@@ -353,7 +353,7 @@ void Api::query_leader(GroupWaits& waits) {
   if (now_ < waits.next_query_at || (!waits.needs_refresh && waits.unchecked_calls.empty())) {
     return;
   }
-  waits.next_query_at = now_ + kWaitAskPause;
+  waits.next_query_at = now_ + kWaitPollIntervalMin;
   std::vector<uint64_t> ids = std::exchange(waits.unchecked_calls, {});
   if (std::exchange(waits.needs_refresh, false)) {
     ids.clear();
@@ -467,7 +467,7 @@ void Api::send_heartbeats(GroupId group) {
        .service = ServiceId::kLock,
        .mode = {},
        .body = body,
-       .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatTrips},
+       .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatRoundTrips},
       lifetime_.guard(
           [this, group](const Status& status, std::string_view bytes, const AnswerOrigin& origin) {
             on_heartbeat_response(group, decode_answer<Heartbeat::Answer>(status, bytes), origin);

@@ -452,7 +452,7 @@ TEST_F(LockApiLeaveTest, an_abandoned_reentrant_grant_restores_the_hold_count) {
 }
 
 TEST_F(LockApiLeaveTest, an_abandoned_grant_is_found_among_very_many_held_locks) {
-  for (size_t number = 0; number < 3 * limits::kLockShownMax; ++number) {
+  for (size_t number = 0; number < 3 * limits::kLockListedClientsMax; ++number) {
     const std::string name = "k" + std::to_string(10'000 + number);
     write(Acquire{who("a"), {{.name = name}}, {}, Duration::seconds(5)});
   }
@@ -463,7 +463,7 @@ TEST_F(LockApiLeaveTest, an_abandoned_grant_is_found_among_very_many_held_locks)
   arrive();
   write(Release{.owner = who("a"), .name = "x"});
   write(Release{.owner = who("a"), .name = "a"});
-  EXPECT_EQ(usage().holds, 3 * limits::kLockShownMax);
+  EXPECT_EQ(usage().holds, 3 * limits::kLockListedClientsMax);
 }
 
 TEST_F(LockApiLeaveTest, abandoned_permits_are_released_and_earlier_permits_are_kept) {

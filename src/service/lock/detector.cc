@@ -227,23 +227,23 @@ constexpr size_t kOriginsMax = 256;
 // The maximum number of owners whose waits one search looks up. The query that confirms a deadlock
 // lists all these owners, plus up to kOriginsMax owners from which the search started. The total
 // must not exceed the limit for one query, kLockGraphOwnersMax.
-constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
+constexpr size_t kQueriedOwnersMax = limits::kLockGraphOwnersMax - kOriginsMax;
 // The maximum number of query rounds between two polls. If this node leads all groups, queries
 // complete synchronously, and following a long chain of waiters would block the event loop.
-constexpr size_t kRoundsAtOnce = 4;
+constexpr size_t kRoundsPerPollMax = 4;
 // Finding a cycle and recomputing the stuck owners visits all edges. After this many edges in
 // total, a search leaves its other origins to the next one, so that it does not block the event
 // loop.
 constexpr size_t kResolvedEdgesMax = 100'000;
 // The pause before the next search, for each edge of the last one. It is about twice the time that
 // an edge costs, so that searches of a huge graph leave most of the event loop to other work.
-constexpr Duration kRestPerEdge = Duration::micros(2);
+constexpr Duration kSearchDelayPerEdge = Duration::micros(2);
 // The schedule of a group is dropped if this node has been unable to read it as its leader for this
 // long.
-constexpr Duration kUnreadableMax = Duration::seconds(1);
+constexpr Duration kUnreadableGroupTimeout = Duration::seconds(1);
 // The minimum interval between calls of DeadlockDetector::poll(). The timeouts of a deadlock search
 // are checked only there, so this is also their resolution.
-constexpr Duration kDetectorStep = Duration::millis(5);
+constexpr Duration kDetectorPollInterval = Duration::millis(5);
 
 }  // namespace
 
@@ -303,7 +303,7 @@ Instant DeadlockDetector::next_poll() const {
       }
     }
   }
-  return std::max(next, now_ + kDetectorStep);
+  return std::max(next, now_ + kDetectorPollInterval);
 }
 
 // It is safe to start a deadlock search from stale local data. Before the search aborts a wait, it
@@ -320,7 +320,7 @@ void DeadlockDetector::poll(Instant now) {
     search_->is_past_expand_deadline = true;
   }
   // end_round() pauses a long search so that it does not block the event loop. Resume it now.
-  if (search_ != nullptr && std::exchange(search_->rounds, 0) == kRoundsAtOnce) {
+  if (search_ != nullptr && std::exchange(search_->rounds, 0) == kRoundsPerPollMax) {
     expand_search();
   }
   auto search = std::make_unique<DeadlockSearch>();
@@ -335,7 +335,7 @@ void DeadlockDetector::poll(Instant now) {
       // A leader's state is also unreadable while a long command is paused.
       const auto schedule = schedules_.find(group);
       if (schedule != schedules_.end() &&
-          (state != nullptr || now - schedule->second.read_at >= kUnreadableMax)) {
+          (state != nullptr || now - schedule->second.read_at >= kUnreadableGroupTimeout)) {
         schedules_.erase(schedule);
       }
       continue;
@@ -420,13 +420,14 @@ void DeadlockDetector::start_search(std::unique_ptr<DeadlockSearch> search) {
 void DeadlockDetector::expand_search() {
   DeadlockSearch& search = *search_;
   // A small search needs no more rest than the usual time between two polls.
-  next_search_at_ =
-      now_ + kRestPerEdge * static_cast<int64_t>(search.first_pass.edge_count()) - kDetectorStep;
+  next_search_at_ = now_ +
+                    kSearchDelayPerEdge * static_cast<int64_t>(search.first_pass.edge_count()) -
+                    kDetectorPollInterval;
   std::set<std::string> names = search.first_pass.blockers();
   std::erase_if(names,
                 [&](const std::string& name) { return search.queried_owners.contains(name); });
   const size_t max_new_owners =
-      search.is_past_expand_deadline ? 0 : kAskedMax - search.queried_owners.size();
+      search.is_past_expand_deadline ? 0 : kQueriedOwnersMax - search.queried_owners.size();
   if (names.size() > max_new_owners) {
     mark_incomplete();
     names = search.first_pass.select_blockers(names, max_new_owners);
@@ -553,7 +554,7 @@ void DeadlockDetector::skip_slow_groups() {
 
 void DeadlockDetector::add_graph(GroupId group, const WaitGraphPage& graph) {
   DeadlockGraph& pass_graph =
-      search_->phase == SearchPhase::kAsk ? search_->first_pass : search_->second_pass;
+      search_->phase == SearchPhase::kExplore ? search_->first_pass : search_->second_pass;
   for (const WaitEdges& wait : graph.waits) {
     if (search_->edges + wait.size() > limits::kLockGraphEdgesMax) {
       mark_incomplete();
@@ -569,7 +570,7 @@ void DeadlockDetector::end_round() {
     search_.reset();  // no group is reachable; an immediate retry would not help
   } else if (search_->phase == SearchPhase::kConfirm) {
     resolve();
-  } else if (++search_->rounds < kRoundsAtOnce) {
+  } else if (++search_->rounds < kRoundsPerPollMax) {
     expand_search();
   }  // otherwise the next poll continues the search
 }

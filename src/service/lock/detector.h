@@ -220,12 +220,12 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
     Duration elapsed = {};    // duration of the last query
     bool is_skipped = false;  // skipped until the pending query returns
   };
-  enum class SearchPhase : uint8_t { kAsk, kConfirm };
+  enum class SearchPhase : uint8_t { kExplore, kConfirm };
   struct DeadlockSearch {
     uint64_t number = 0;
     Instant expand_deadline = {};
     Instant abort_deadline = {};
-    SearchPhase phase = SearchPhase::kAsk;
+    SearchPhase phase = SearchPhase::kExplore;
     std::vector<NewWait> origins;  // the waits that started this search
     std::set<std::string> queried_owners;
     DeadlockGraph first_pass;
@@ -233,7 +233,7 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
     std::set<GroupId> skipped_groups;  // groups that this search no longer queries
     std::set<GroupId> pending_groups;  // groups that have not responded in this round
     size_t edges = 0;                  // edges received in this pass
-    size_t rounds = 0;                 // query rounds since the last poll; see kRoundsAtOnce
+    size_t rounds = 0;                 // query rounds since the last poll; see kRoundsPerPollMax
     bool is_past_expand_deadline =
         false;                   // the deadline `expand_deadline` has passed: follow no more edges
     bool is_incomplete = false;  // a group was skipped or a limit was reached

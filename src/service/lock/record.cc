@@ -9,7 +9,7 @@ constexpr uint8_t kTransient = 1;
 constexpr uint8_t kBroken = 2;
 // Bits in the `kind` byte of a stored wait.
 constexpr uint8_t kUpgrade = 1;
-constexpr uint8_t kAskedAgain = 2;
+constexpr uint8_t kIsRepeatedRequest = 2;
 
 bool is_domain(uint64_t number) { return number <= limits::kKeyspacesMax; }
 
@@ -33,8 +33,8 @@ bool are_permits_valid(Mode mode, uint64_t permits, uint64_t limit) {
 // REQUIRES: wait.state is not kNone.
 void write_wait(Writer& writer, const Wait& wait) {
   const bool is_repeated = wait.first_ticket != wait.ticket;
-  writer.u8(
-      static_cast<uint8_t>((wait.is_upgrade ? kUpgrade : 0) | (is_repeated ? kAskedAgain : 0)));
+  writer.u8(static_cast<uint8_t>((wait.is_upgrade ? kUpgrade : 0) |
+                                 (is_repeated ? kIsRepeatedRequest : 0)));
   writer.id(wait.ticket);
   if (is_repeated) {
     writer.id(wait.first_ticket);
@@ -71,7 +71,7 @@ void read_wait(Reader& reader, OwnerRecord& owner) {
   const uint8_t kind = reader.u8();
   wait.is_upgrade = (kind & kUpgrade) != 0;
   wait.ticket = reader.id<Ticket>();
-  wait.first_ticket = (kind & kAskedAgain) != 0 ? reader.id<Ticket>() : wait.ticket;
+  wait.first_ticket = (kind & kIsRepeatedRequest) != 0 ? reader.id<Ticket>() : wait.ticket;
   wait.token = reader.id<Token>();
   wait.since = reader.stamp();
   wait.deadline = reader.stamp();
@@ -82,7 +82,7 @@ void read_wait(Reader& reader, OwnerRecord& owner) {
     read_item(reader, owner);
   }
   if (wait.is_waiting() != !owner.items.empty() || wait.first_ticket.none() ||
-      wait.first_ticket > wait.ticket || (kind & ~(kUpgrade | kAskedAgain)) != 0 ||
+      wait.first_ticket > wait.ticket || (kind & ~(kUpgrade | kIsRepeatedRequest)) != 0 ||
       wait.deadline == Stamp::never()) {
     reader.fail();
   }

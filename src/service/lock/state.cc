@@ -303,7 +303,7 @@ Answer State::repeat_wait(Owner& owner, Duration wait, Duration lease, Stamp now
   owner.wait.ticket = Ticket(++counters_.last_id);
   owner.wait.deadline = now + wait;
   for (const WaitItem& item : owner.wait.items) {  // the cost of count_waiters_ahead()
-    yields_.add(std::min(item.lock->queue.size(), limits::kLockShownMax) / 4);
+    yields_.add(std::min(item.lock->queue.size(), limits::kLockListedClientsMax) / 4);
   }
   if (owner.is_transient) {
     restart_lease(owner, now);  // the lease was extended to outlast the old deadline; reset it
@@ -633,12 +633,12 @@ void State::register_wait(Owner& owner) {
 }
 
 void State::unregister_wait(const Owner& owner) {
-  constexpr size_t kEndedKept = 1'024;
+  constexpr size_t kEndedTicketsMax = 1'024;
   waiting_.erase(owner.wait.ticket);
   waiting_by_name_.erase({owner.name, owner.domain});
   ++wake_count_;
   ended_tickets_.push_back(owner.wait.ticket);
-  if (ended_tickets_.size() > kEndedKept) {
+  if (ended_tickets_.size() > kEndedTicketsMax) {
     ended_tickets_.pop_front();
   }
 }
@@ -941,13 +941,14 @@ std::string State::due_command(Stamp now) const {
 //
 // Heartbeats are not logged, so the stored lease of a live owner may look expired. The command
 // lists such owners in `heartbeats`, which extends their leases. If nothing has really expired, the
-// command is proposed only once kHeardPerStep such owners have accumulated, to save log entries.
+// command is proposed only once kLiveOwnersPerCommandMax such owners have accumulated, to save log
+// entries.
 //
 // The command covers all timers up to the time `through`. If the scan of the timers stops early,
 // `through` is the time of the last timer examined. A later time would expire live owners that the
 // scan has not added to the command's list.
 ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
-  constexpr size_t kHeardPerStep = 64;
+  constexpr size_t kLiveOwnersPerCommandMax = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
   Duration next_check_delay = Duration::seconds(3'600);
   bool is_due = false;
@@ -975,10 +976,11 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const
         is_due = true;
       }
     }
-    is_batch_full = ++scanned >= limits::kExpireItemsMax || command.heard.size() >= kHeardPerStep;
+    is_batch_full =
+        ++scanned >= limits::kExpireItemsMax || command.heard.size() >= kLiveOwnersPerCommandMax;
     return true;
   });
-  if (is_due || command.heard.size() >= kHeardPerStep) {
+  if (is_due || command.heard.size() >= kLiveOwnersPerCommandMax) {
     std::string bytes;
     write_verb<Command>(Command(command), bytes);
     return {std::move(bytes), {}};
@@ -1069,12 +1071,12 @@ LockSummary summary_of(const Lock& lock) {
 }  // namespace
 
 // Returns the number of waiters ahead of the owner. Counting them takes linear time, so the count
-// is capped at limits::kLockShownMax. A new waiter is the last one, and needs no counting.
+// is capped at limits::kLockListedClientsMax. A new waiter is the last one, and needs no counting.
 uint64_t State::count_waiters_ahead(const Owner& owner) {
   uint64_t ahead = 0;
   for (const WaitItem& item : owner.wait.items) {
     const auto& queue = item.lock->queue;
-    const uint64_t max = std::min(queue.size() - 1, limits::kLockShownMax);
+    const uint64_t max = std::min(queue.size() - 1, limits::kLockListedClientsMax);
     uint64_t ahead_in_queue = queue.rbegin()->first == owner.wait.key() ? max : 0;
     for (auto at = queue.begin();
          max > ahead && ahead_in_queue < max && at->first < owner.wait.key(); ++at) {
@@ -1122,13 +1124,13 @@ Answer State::answer(const Info& query) const {
   details.held_p50 = percentiles.p50;
   details.held_p99 = percentiles.p99;
   for (const auto& [number, hold] : lock->holds) {
-    if (details.holders.size() == limits::kLockShownMax) {
+    if (details.holders.size() == limits::kLockListedClientsMax) {
       break;
     }
     details.holders.push_back({hold.owner->name, hold.mode, hold.count, hold.token, hold.since});
   }
   for (const auto& [key, queued] : lock->queue) {
-    if (details.waiters.size() == limits::kLockShownMax) {
+    if (details.waiters.size() == limits::kLockListedClientsMax) {
       break;
     }
     const Wait& wait = queued.owner->wait;
@@ -1139,7 +1141,7 @@ Answer State::answer(const Info& query) const {
 }
 
 Answer State::answer(const List& query) const {
-  const uint64_t max = bounded(query.limit, limits::kLockShownMax);
+  const uint64_t max = bounded(query.limit, limits::kLockListedClientsMax);
   LockPage page;
   auto at = locks_.lower_bound(NameView(query.domain, std::max(query.prefix, query.after)));
   for (; at != locks_.end() && at->first.first == query.domain; ++at) {
@@ -1170,7 +1172,7 @@ Answer State::answer(const GetOwner& query) const {
                        .held_count = owner->held.size(),
                        .wait = status_of(*owner, count_waiters_ahead(*owner))};
   for (auto at = owner->held.upper_bound(query.after);
-       at != owner->held.end() && details.held.size() < limits::kLockShownMax; ++at) {
+       at != owner->held.end() && details.held.size() < limits::kLockListedClientsMax; ++at) {
     const Hold& hold = at->second->holds.at(owner->number);
     details.held.push_back({at->first, hold.mode, hold.count, hold.token});
   }

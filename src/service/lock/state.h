@@ -47,8 +47,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
  public:
   static constexpr ServiceId kService = ServiceId::kLock;
   static constexpr ServiceName kName = {"lock", "locks", "Locks", "run a command under a lock"};
-  static constexpr bool kScopesLiveTogether = true;  // all locks of a domain are in one group
-  static constexpr bool kMayYield = true;            // one release can grant thousands of requests
+  static constexpr bool kScopeIsInOneGroup = true;  // all locks of a domain are in one group
+  static constexpr bool kMayYield = true;           // one release can grant thousands of requests
   using Api = lock::Api;
   using BackgroundTask = lock::DeadlockDetector;
   using Stats = lock::Stats;

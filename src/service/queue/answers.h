@@ -29,7 +29,7 @@ struct Settings {
   bool drops_oldest = false;
   bool is_paused = false;
   uint64_t partitions = 1;
-  Duration fence_lifetime = {};  // zero: kFenceKept
+  Duration fence_lifetime = {};  // zero: kFenceLifetimeDefault
   static constexpr Rule kAppended = {.since = 1, .omit_default = true};
   static void fields(auto& self, auto& io) {
     io("lease", self.lease);

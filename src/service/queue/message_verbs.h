@@ -18,7 +18,7 @@
 
 namespace quorate::service::queue {
 
-inline constexpr uint8_t kToConsume = rights::kRead | rights::kWrite;
+inline constexpr uint8_t kConsumeRights = rights::kRead | rights::kWrite;
 
 inline constexpr Rule kQueueName = {.min = 1,
                                     .max = limits::kNameBytesMax,
@@ -214,7 +214,7 @@ struct Consume {
       .text =
           "Receive messages. Acknowledge them by their receipts before the lease expires, or they "
           "are delivered again. If the queue has no message, wait for one.",
-      .rights = kToConsume,
+      .rights = kConsumeRights,
       .http = "POST /v1/queues/{queue...}/consume",
       .reply = "messages"};
   static constexpr Rule kLimit = {.min = 1,
@@ -259,7 +259,7 @@ struct Ack {
       .text =
           "Acknowledge messages, which removes them. Fails with lease_lost if all receipts are "
           "stale; otherwise the response lists the stale ones.",
-      .rights = kToConsume,
+      .rights = kConsumeRights,
       .http = "POST /v1/queues/{queue...}/ack",
       .reply = "done",
       .cli_text = "acknowledged {done}",
@@ -279,7 +279,7 @@ struct Nack {
   static constexpr Verb kVerb = {
       .name = "nack",
       .text = "Return messages to the queue, to be redelivered now or after a delay.",
-      .rights = kToConsume,
+      .rights = kConsumeRights,
       .reply = "done",
       .cli_text = "returned {done}",
       .unprocessed_field = "stale"};
@@ -316,7 +316,7 @@ struct Extend {
   static constexpr Verb kVerb = {
       .name = "extend",
       .text = "Extend the lease of delivered messages. The new lease starts now.",
-      .rights = kToConsume,
+      .rights = kConsumeRights,
       .reply = "done",
       .cli_text = "extended {done}",
       .unprocessed_field = "stale"};

@@ -9,7 +9,7 @@
 namespace quorate::service::queue {
 namespace {
 
-constexpr uint8_t kEnds = 0x10;
+constexpr uint8_t kExpiryTime = 0x10;
 constexpr uint8_t kIsSpilled = 0x20;
 constexpr uint8_t kPriorityMask = 0x0f;
 
@@ -66,7 +66,7 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
       parsed_key.id = MessageId(__builtin_bswap64(reader.u64()));
       return reader.done() && !parsed_key.queue.none() && !parsed_key.id.none();
     case RecordKind::kDedup:
-    case RecordKind::kMark:
+    case RecordKind::kFenceWatermark:
     case RecordKind::kWriter:
       parsed_key.queue = reader.id<QueueIncarnation>();
       parsed_key.name = reader.rest();
@@ -105,7 +105,7 @@ std::string encode_without_body(const MessageRecord& message) {
   Writer writer(record);
   const bool has_expiry = message.expires_at != Stamp::never();
   const bool is_spilled = !message.spilled.none();
-  writer.u8(static_cast<uint8_t>(message.priority | (has_expiry ? kEnds : 0) |
+  writer.u8(static_cast<uint8_t>(message.priority | (has_expiry ? kExpiryTime : 0) |
                                  (is_spilled ? kIsSpilled : 0)));
   if (!is_spilled) {
     writer.stamp(message.produced_at);
@@ -165,7 +165,7 @@ bool parse(std::string_view record, MessageRecord& message) {
   message.priority = flags & kPriorityMask;
   const bool is_spilled = (flags & kIsSpilled) != 0;
   message.produced_at = is_spilled ? Stamp() : reader.stamp();
-  message.expires_at = (flags & kEnds) != 0 ? reader.stamp() : Stamp::never();
+  message.expires_at = (flags & kExpiryTime) != 0 ? reader.stamp() : Stamp::never();
   message.key = reader.bytes();
   message.headers = reader.bytes();
   message.spilled = {};
@@ -178,7 +178,8 @@ bool parse(std::string_view record, MessageRecord& message) {
       !is_spilled ||
       (message.body.empty() && !message.spilled.none() && message.spilled.bytes > sizeof(Stamp) &&
        message.spilled.bytes - sizeof(Stamp) <= limits::kValueBytesMax);
-  return reader.ok() && is_body_valid && (flags & ~(kPriorityMask | kEnds | kIsSpilled)) == 0 &&
+  return reader.ok() && is_body_valid &&
+         (flags & ~(kPriorityMask | kExpiryTime | kIsSpilled)) == 0 &&
          message.priority <= limits::kQueuePriorityMax;
 }
 

@@ -48,7 +48,7 @@ enum class RecordKind : char {
   kDeliveryState = 3,
   kDead = 4,
   kDedup = 5,
-  kMark = 6,
+  kFenceWatermark = 6,
   kWriter = 7,
   kRemovedCounts = 8,
 };
@@ -57,7 +57,8 @@ enum class RecordKind : char {
 // fencing tokens, and producers' sequence numbers. They expire by their own timer instead of being
 // removed with a message.
 [[nodiscard]] constexpr bool is_dedup_or_fence(RecordKind kind) {
-  return kind == RecordKind::kDedup || kind == RecordKind::kMark || kind == RecordKind::kWriter;
+  return kind == RecordKind::kDedup || kind == RecordKind::kFenceWatermark ||
+         kind == RecordKind::kWriter;
 }
 
 [[nodiscard]] std::string counters_key();
@@ -66,7 +67,8 @@ enum class RecordKind : char {
 // Returns the table key of a message, of its delivery state (kDeliveryState), or of a dead message.
 [[nodiscard]] std::string key_of(RecordKind kind, QueueIncarnation queue, MessageId id);
 // Returns the table key of a record that is identified by a name: a deduplication id (kDedup), the
-// largest fencing token of a lock (kMark), or the last sequence number of a writer (kWriter).
+// largest fencing token of a lock (kFenceWatermark), or the last sequence number of a writer
+// (kWriter).
 [[nodiscard]] std::string key_of(RecordKind kind, QueueIncarnation queue, std::string_view name);
 // Returns the common prefix of the table keys of one kind of record in one queue.
 [[nodiscard]] std::string prefix_of(RecordKind kind, QueueIncarnation queue);

@@ -129,7 +129,7 @@ void State::remove_first_unused() {
 }
 
 void State::count_dedup_or_fence(Queue* queue, std::string_view key, int64_t sign) {
-  if (key.front() == static_cast<char>(RecordKind::kMark)) {
+  if (key.front() == static_cast<char>(RecordKind::kFenceWatermark)) {
     fences_.count_record(key, sign);
   }
   if (queue != nullptr) {
@@ -958,20 +958,22 @@ Status State::check_fence_capacity(const Queue* queue, const Fenced& command) co
   const bool frees_space =
       ack != nullptr && std::any_of(ack->receipts.begin(), ack->receipts.end(), is_valid_receipt);
   const bool has_watermark =
-      queue != nullptr &&
-      table_.find(key_of(RecordKind::kMark, queue->record.number, watermark_name(command.fence)))
-          .has_value();
+      queue != nullptr && table_
+                              .find(key_of(RecordKind::kFenceWatermark, queue->record.number,
+                                           watermark_name(command.fence)))
+                              .has_value();
   return frees_space || has_watermark ? Status::success() : check_capacity(0);
 }
 
 Status State::check_and_advance_fence(Queue& queue, const Fence& fence,
                                       const ApplyContext& context) {
-  const std::string key = key_of(RecordKind::kMark, queue.record.number, watermark_name(fence));
+  const std::string key =
+      key_of(RecordKind::kFenceWatermark, queue.record.number, watermark_name(fence));
   const auto record = table_.find(key);
   const FenceWatermark before = record.has_value() ? watermark_of(*record) : FenceWatermark{};
   const Duration lifetime = queue.record.settings.fence_lifetime;
-  const Result<FenceWatermark> after =
-      check_fence(fence, before, context, lifetime == Duration() ? kFenceKept : lifetime);
+  const Result<FenceWatermark> after = check_fence(
+      fence, before, context, lifetime == Duration() ? kFenceLifetimeDefault : lifetime);
   RETURN_IF_ERROR(after);
   if (*after != before) {
     if (record.has_value()) {
@@ -990,7 +992,7 @@ Answer State::run(const ResetFence& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  const std::string key = key_of(RecordKind::kMark, queue->record.number,
+  const std::string key = key_of(RecordKind::kFenceWatermark, queue->record.number,
                                  watermark_name({command.domain, command.lock}));
   const auto record = table_.find(key);
   if (!record.has_value()) {
@@ -1038,7 +1040,8 @@ Answer State::run(const Append& command, const ApplyContext& context) {
     } else {
       count_dedup_or_fence(&queue, key, 1);
     }
-    const FenceWatermark after{Token(command.first + count - 1), context.at + kFenceKept};
+    const FenceWatermark after{Token(command.first + count - 1),
+                               context.at + kFenceLifetimeDefault};
     timers_.add(after.end, key);
     table_.put(key, encode_watermark(after));
     result.messages.insert(result.messages.end(), produced->messages.begin(),
@@ -1280,7 +1283,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       timers_.add(is_valid ? dedup.end : Stamp(), key);
       return is_valid;
     }
-    case RecordKind::kMark:
+    case RecordKind::kFenceWatermark:
     case RecordKind::kWriter: {
       FenceWatermark watermark;
       const bool is_valid = parse_watermark(record, watermark) && watermark.end != Stamp::never();
@@ -1408,7 +1411,7 @@ void State::check_dedup_and_fence_counts() const {
     if (parse_key(cursor.key(), parsed_key) && is_dedup_or_fence(parsed_key.kind)) {
       ++counts[parsed_key.queue];
     }
-    if (parsed_key.kind == RecordKind::kMark) {
+    if (parsed_key.kind == RecordKind::kFenceWatermark) {
       fences.count_record(cursor.key(), 1);
     }
   }

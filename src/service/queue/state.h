@@ -62,7 +62,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Routes each request for a partitioned queue to the right Raft groups (see verb/call.h).
   template <class Api>
   using PartitionRouter = queue::PartitionRouter<Api>;
-  using Misplaced = PartitionMismatch;
+  using WrongPartitionAnswer = PartitionMismatch;
   using Stats = queue::Stats;
 
   struct Options {

@@ -120,7 +120,7 @@ TEST_F(UnusedQueuesTest, a_new_message_postpones_the_removal) {
 
 TEST_F(UnusedQueuesTest, a_queue_stays_while_it_stores_anything_or_is_configured) {
   (void)apply(Configure{.queue = "configured"});
-  (void)apply(Produce{"delayed", {{.body = "x", .delay = kFenceKept * 9}}});
+  (void)apply(Produce{"delayed", {{.body = "x", .delay = kFenceLifetimeDefault * 9}}});
   (void)apply(Restore{"dead", {{.body = "x", .dead_for = kMinute}}});
   (void)apply(Restore{.queue = "id", .ids = {{"id", MessageId(1), kHour * 5}}});
   (void)apply(Append{"writer", "w", 1, {"x"}});
@@ -135,9 +135,9 @@ TEST_F(UnusedQueuesTest, a_queue_stays_while_it_stores_anything_or_is_configured
   (void)apply(ResetFence{"reset", "lock"});
   advance(kHour);
   EXPECT_FALSE(exists("id") || exists("reset"));
-  advance(kFenceKept - kHour * 7);
+  advance(kFenceLifetimeDefault - kHour * 7);
   EXPECT_EQ(stats().queues, 5u);
-  advance(kFenceKept);
+  advance(kFenceLifetimeDefault);
   advance(kHour);
   EXPECT_EQ(stats().queues, 3u);
   EXPECT_TRUE(exists("configured") && exists("delayed") && exists("dead"));

@@ -30,7 +30,7 @@ inline constexpr Rule kPool = {.min = 1,
 
 inline constexpr Rule kParallel = {
     .min = 1,
-    .max = limits::kStreamParallelMax,
+    .max = limits::kStreamParallelismMax,
     .text = "How many threads read the sources of the job (default: 1).",
     .example = "4"};
 
@@ -81,7 +81,7 @@ struct Submit {
                                       .example = "3"};
 
   static constexpr Rule kRunner = {
-      .max = limits::kStreamPlaceBytesMax,
+      .max = limits::kStreamLocationBytesMax,
       .text =
           "Run and monitor the job in Apache Flink. Use flink=URL, with its SQL gateway's URL. "
           "Append ,state=rocksdb to keep the state on disk.",

@@ -13,7 +13,7 @@ inline constexpr size_t kStreamScriptBytesMax = 256 * 1024;
 // state several times per second, so larger state must go into files.
 inline constexpr size_t kStreamStateBytesMax = 256 * 1024;
 // The maximum length of the path or URL of a state file.
-inline constexpr size_t kStreamPlaceBytesMax = 1024;
+inline constexpr size_t kStreamLocationBytesMax = 1024;
 // The maximum length of the error message of a failed job, including the quoted line of SQL.
 inline constexpr size_t kStreamErrorBytesMax = 4 * 1024;
 // The maximum numbers of jobs and workers in a group. The full lists must fit into one response.
@@ -22,7 +22,7 @@ inline constexpr size_t kStreamWorkersMax = 1'000;
 inline constexpr size_t kStreamSlotsMax = 1'024;
 // The maximum number of threads that read the sources of one job. It is more than the number of
 // cores of a large machine.
-inline constexpr size_t kStreamParallelMax = 256;
+inline constexpr size_t kStreamParallelismMax = 256;
 // The maximum number of tables that one job reads. No real job reaches it, because a script that
 // declares so many tables would exceed kStreamScriptBytesMax.
 inline constexpr size_t kStreamSourcesMax = 10'000;

@@ -99,7 +99,7 @@ TEST_F(JobReportTest, job_metrics_of_maximum_size_are_stored_or_refused_as_too_l
   const std::vector<JobReport::StepReport> hot(max, {.name = name, .hot_key = name});
   const std::vector<CommitCheckpoint::PartitionLag> partitions(max, {name});
   const std::vector<JobReport::StepReport> wide(
-      max, {"s", {}, UINT64_MAX, std::vector<uint64_t>(limits::kStreamParallelMax, UINT64_MAX)});
+      max, {"s", {}, UINT64_MAX, std::vector<uint64_t>(limits::kStreamParallelismMax, UINT64_MAX)});
   const auto complete_by_bytes = [this](CommitCheckpoint command) {
     command.worker = "w";
     command.job = "j";

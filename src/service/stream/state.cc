@@ -11,15 +11,15 @@ namespace quorate::service::stream {
 namespace {
 
 // The backoff doubles with each consecutive failure.
-constexpr Duration kFirstPause = Duration::millis(250);
-constexpr uint64_t kDoublingsMax = 8;  // caps the backoff at 64 s
+constexpr Duration kInitialRestartBackoff = Duration::millis(250);
+constexpr uint64_t kRestartDoublingsMax = 8;  // caps the backoff at 64 s
 // A job whose worker is lost normally restarts at once. If that happens more than this many times
 // without a checkpoint in between, the job restarts with a backoff, as if it had failed.
-constexpr uint64_t kInterruptionsFree = 2;
+constexpr uint64_t kImmediateRestartsMax = 2;
 // The retry interval for a job whose sink is full.
-constexpr Duration kPauseWhileFull = Duration::seconds(5);
+constexpr Duration kSinkFullRetryInterval = Duration::seconds(5);
 // If a job runs for this long before it fails, its count of consecutive failures starts over.
-constexpr Duration kRanWell = Duration::seconds(60);
+constexpr Duration kBackoffResetInterval = Duration::seconds(60);
 
 // Returns rows per second. For huge counts it divides first, to avoid an overflow.
 uint64_t rows_per_second(uint64_t rows, Duration elapsed) {
@@ -501,10 +501,11 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
       rows_per_second(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
-  // Clear the job's error and failure count once the job has run for kRanWell. A full sink sets an
-  // error without counting a failure. That error is cleared at once, because this checkpoint shows
-  // that the sink has room again.
-  if (job.job_status.failures == 0 || context.at - job.job_status.started_at > kRanWell) {
+  // Clear the job's error and failure count once the job has run for kBackoffResetInterval. A full
+  // sink sets an error without counting a failure. That error is cleared at once, because this
+  // checkpoint shows that the sink has room again.
+  if (job.job_status.failures == 0 ||
+      context.at - job.job_status.started_at > kBackoffResetInterval) {
     job.job_status.failures = 0;
     job.job_status.error = {};
   }
@@ -567,7 +568,7 @@ void State::requeue(JobRecord& job, const ApplyContext& context, Duration backof
 }
 
 Duration State::backoff_after(uint64_t failures) {
-  return kFirstPause * (int64_t{1} << std::min(failures - 1, kDoublingsMax));
+  return kInitialRestartBackoff * (int64_t{1} << std::min(failures - 1, kRestartDoublingsMax));
 }
 
 // Puts the job at the front of the pool's queue, so that it gets the next free worker slot. This is
@@ -586,10 +587,10 @@ void State::requeue_at_front(std::string_view pool, JobRecord& job,
 void State::requeue_interrupted(std::string_view pool, JobRecord& job,
                                 const ApplyContext& context) const {
   ++job.interruptions;
-  if (job.interruptions <= kInterruptionsFree) {
+  if (job.interruptions <= kImmediateRestartsMax) {
     requeue_at_front(pool, job, context);
   } else {
-    requeue(job, context, backoff_after(job.interruptions - kInterruptionsFree));
+    requeue(job, context, backoff_after(job.interruptions - kImmediateRestartsMax));
   }
 }
 
@@ -605,7 +606,7 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   }
   if (command.outcome == AttemptOutcome::kFull) {
     job_status.error = command.error;
-    requeue(job, context, kPauseWhileFull);
+    requeue(job, context, kSinkFullRetryInterval);
     save(scoped_name, job);
     return JobEndResult{JobState::kWaiting};
   }
@@ -614,7 +615,7 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   } else {
     JobSpec spec;
     (void)find(RecordKind::kSpec, scoped_name, spec);
-    if (context.at - job_status.started_at > kRanWell) {
+    if (context.at - job_status.started_at > kBackoffResetInterval) {
       job_status.failures = 1;
     } else {
       ++job_status.failures;

@@ -151,15 +151,15 @@ TEST(stream_verbs, each_command_needs_its_rights) {
     uint8_t needs;
   } kRows[] = {
       {Submit{.job = "a/j", .script = "x", .pool = "a/p"}, rights::kWrite},
-      {Submit{.job = "a/j", .script = "x", .pool = "a/p", .from = "a/f"}, kToWork},
+      {Submit{.job = "a/j", .script = "x", .pool = "a/p", .from = "a/f"}, kWorkerRights},
       {Cancel{.job = "a/j"}, rights::kWrite},
       {Remove{.job = "a/j"}, rights::kWrite},
       {Savepoint{.job = "a/j"}, rights::kWrite},
       {Rescale{.job = "a/j", .parallel = 2}, rights::kWrite},
-      {LeaseJobs{.worker = "w", .pool = "a/p"}, kToWork},
-      {CommitCheckpoint{.worker = "w", .pool = "a/p"}, kToWork},
-      {EndAttempt{.worker = "w", .pool = "a/p"}, kToWork},
-      {Leave{.worker = "w", .pool = "a/p"}, kToWork},
+      {LeaseJobs{.worker = "w", .pool = "a/p"}, kWorkerRights},
+      {CommitCheckpoint{.worker = "w", .pool = "a/p"}, kWorkerRights},
+      {EndAttempt{.worker = "w", .pool = "a/p"}, kWorkerRights},
+      {Leave{.worker = "w", .pool = "a/p"}, kWorkerRights},
   };
   for (const auto& row : kRows) {
     for (const uint8_t right : {rights::kRead, rights::kWrite}) {

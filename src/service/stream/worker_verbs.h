@@ -44,7 +44,7 @@ struct LeaseJobs {
   using Answer = LeasedJobs;
   static constexpr Verb kVerb = {.name = "take",
                                  .text = "Get a job to run. If there is none, wait for one.",
-                                 .rights = kToWork,
+                                 .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/take",
                                  .reply = "jobs"};
   static constexpr Rule kSlots = {.min = 1,
@@ -80,14 +80,14 @@ struct CommitCheckpoint {
                                  .text =
                                      "Commit a checkpoint, from which a restart will begin. "
                                      "The response lists the files that are still needed.",
-                                 .rights = kToWork,
+                                 .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/complete",
                                  .reply = "keep"};
   static constexpr Rule kNumber = {
       .min = 1,
       .text = "Number of the checkpoint: one more than the previous one.",
       .example = "3"};
-  static constexpr Rule kPlace = {.max = limits::kStreamPlaceBytesMax,
+  static constexpr Rule kPlace = {.max = limits::kStreamLocationBytesMax,
                                   .text = "Where the job's state is stored, if not in `state`."};
   static constexpr Rule kState = {.max = limits::kStreamStateBytesMax,
                                   .text = "The job's state at this checkpoint."};
@@ -111,7 +111,7 @@ struct CommitCheckpoint {
       .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
       .word = "partition"};
   static constexpr Rule kChanges = {.text = "The checkpoint is incremental."};
-  static constexpr Rule kUrl = {.max = limits::kStreamPlaceBytesMax,
+  static constexpr Rule kUrl = {.max = limits::kStreamLocationBytesMax,
                                 .text = "For a job in Flink: its page in Flink's web interface."};
   static constexpr Rule kRate = {.text = "For a job in Flink: the rows that it reads per second."};
   static constexpr Rule kLastError = {
@@ -199,7 +199,7 @@ struct EndAttempt {
   static constexpr Verb kVerb = {
       .name = "end",
       .text = "Report the outcome of an attempt to run a job. Returns the job's new state.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/end",
       .reply = "state"};
   static constexpr Rule kOutcome = {
@@ -242,7 +242,7 @@ struct Leave {
   using Answer = LeaveResult;
   static constexpr Verb kVerb = {.name = "leave",
                                  .text = "Unregister a worker. Other workers take over its jobs.",
-                                 .rights = kToWork,
+                                 .rights = kWorkerRights,
                                  .http = "DELETE /v1/stream-workers/{worker...}",
                                  .reply = "jobs"};
   std::string_view worker = {};
@@ -262,7 +262,7 @@ struct Heartbeat {
   static constexpr Verb kVerb = {
       .name = "beat",
       .text = "Send a worker's heartbeat. The response lists the jobs it should run.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/beat",
       .reply = "jobs"};
   std::string_view worker = {};

@@ -189,7 +189,7 @@ TEST_F(TaskLimitsTest, the_work_of_one_command_is_limited_across_all_runs) {
   for (uint64_t steps = 4; steps <= 6; ++steps) {
     EXPECT_EQ(state.next_due(), Stamp()) << "the rest is due at once";
     ASSERT_TRUE(apply(RunDue{.through = context.at, .limit = limits::kExpireItemsMax}).ok());
-    EXPECT_EQ(cancelled(), steps * limits::kTaskStepMax);
+    EXPECT_EQ(cancelled(), steps * limits::kTasksPerCommandMax);
   }
 }
 
@@ -206,8 +206,8 @@ TEST_F(TaskLimitsTest, a_lease_request_compares_a_limited_number_of_requirements
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 10'000}).ok());
   for (uint64_t number = 1; number <= 3; ++number) {
     const LeaseResult result =
-        *apply(LeaseTasks{.worker = "w", .number = number, .limit = limits::kTaskHeldMax});
-    EXPECT_EQ(result.tasks.size(), limits::kTaskShapesSeenMax / locks.size());
+        *apply(LeaseTasks{.worker = "w", .number = number, .limit = limits::kTasksPerWorkerMax});
+    EXPECT_EQ(result.tasks.size(), limits::kTaskRequirementChecksMax / locks.size());
   }
 }
 
@@ -215,7 +215,7 @@ TEST_F(TaskLimitsTest, a_lease_request_compares_a_limited_number_of_requirements
 // matter. Each bound is ten times what the command needs.
 TEST_F(TaskLimitsTest, finishing_tasks_costs_no_more_than_submitting_their_dependents) {
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
-  const std::vector<Submit::Task> first(limits::kTaskAfterMax, {.name = "build", .cpu = 0});
+  const std::vector<Submit::Task> first(limits::kTaskDependenciesMax, {.name = "build", .cpu = 0});
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = first}).ok());
   ASSERT_EQ(apply(LeaseTasks{.worker = "w", .number = 1, .limit = first.size()})->tasks.size(),
             first.size());
@@ -234,7 +234,7 @@ TEST_F(TaskLimitsTest, finishing_tasks_costs_no_more_than_submitting_their_depen
 
 TEST_F(TaskLimitsTest, the_cost_of_a_lease_request_does_not_grow_with_the_used_slots) {
   std::vector<std::string> names;
-  for (size_t at = 0; at < limits::kTaskNeedsMax; ++at) {
+  for (size_t at = 0; at < limits::kTaskRequirementsMax; ++at) {
     names.push_back("slot" + std::to_string(at));
   }
   Register worker = {.worker = "w"};
@@ -272,7 +272,7 @@ TEST_F(TaskLimitsTest, a_lease_response_with_large_task_payloads_stays_within_th
     ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector<Submit::Task>(60, task)}).ok());
   }
   const LeaseResult result =
-      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
+      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTasksPerWorkerMax});
   EXPECT_GT(result.tasks.size(), 1u);
   EXPECT_LE(bytes_of(result), limits::kEntryBytesMax);
 }
@@ -287,7 +287,7 @@ TEST_F(TaskLimitsTest, the_shared_payloads_of_many_runs_fit_into_a_response) {
   }
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 1'000}).ok());
   const LeaseResult result =
-      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
+      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTasksPerWorkerMax});
   EXPECT_GT(result.tasks.size(), 1u);
   EXPECT_LE(bytes_of(result), limits::kEntryBytesMax);
 

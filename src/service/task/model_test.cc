@@ -168,7 +168,7 @@ class Walk {
       }
     }
     Entry* const expected = model_.next_for(worker);
-    ASSERT_EQ(state_.ready(make_wait_key(kTakes, kDefaultPool, worker)),
+    ASSERT_EQ(state_.ready(make_wait_key(kAwaitTasks, kDefaultPool, worker)),
               expected == nullptr ? 0u : 1u);
     const LeaseResult result = std::get<LeaseResult>(apply(command));
     ASSERT_EQ(result.tasks.size(), expected == nullptr ? 0u : 1u);
@@ -238,7 +238,7 @@ class Walk {
   }
 
   void lose(const std::string& worker) {
-    if (++losses_ >= limits::kTaskLossesMax) {
+    if (++losses_ >= limits::kTaskWorkerLossesMax) {
       return;
     }
     (void)apply(Leave{worker});

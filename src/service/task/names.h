@@ -81,7 +81,7 @@ enum class Verdict : uint8_t {
   kFailed = 5,
   kCrashed = 6,  // the process ended before the test did
   kTimedOut = 7,
-  kLost = 8,       // the worker was lost; a task gets this verdict after kTaskLossesMax losses
+  kLost = 8,  // the worker was lost; a task gets this verdict after kTaskWorkerLossesMax losses
   kCancelled = 9,  // the task or its run was cancelled
   kNotRun = 10,    // a required dependency did not succeed
 };
@@ -106,11 +106,12 @@ enum class ResultDisposition : uint8_t {
 
 // The kinds of event that a blocked client can wait for. make_wait_key() puts one of these letters
 // at the start of the "subject", the string that tells Waiters what the client is waiting for.
-inline constexpr char kTakes = 't';        // tasks that a worker may take
-inline constexpr char kLeases = 'l';       // tasks pushed to a worker after lease number `after`
-inline constexpr char kWaitsForEnd = 'w';  // the end of a run
-inline constexpr char kFollows = 'e';      // events of a run after the sequence `after`
-inline constexpr char kFollowsEnds = 'f';  // like kFollows, but only for tasks that end
+inline constexpr char kAwaitTasks = 't';  // tasks that a worker may take
+inline constexpr char kAwaitPushedTasks =
+    'l';                                   // tasks pushed to a worker after lease number `after`
+inline constexpr char kAwaitRunEnd = 'w';  // the end of a run
+inline constexpr char kAwaitEvents = 'e';  // events of a run after the sequence `after`
+inline constexpr char kAwaitTaskEndEvents = 'f';  // like kAwaitEvents, but only for tasks that end
 [[nodiscard]] std::string make_wait_key(char kind, std::string_view pool, std::string_view name,
                                         Sequence after = {});
 

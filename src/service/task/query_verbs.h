@@ -61,7 +61,7 @@ struct Wait {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
   }
-  [[nodiscard]] std::string subject() const { return make_wait_key(kWaitsForEnd, pool, run); }
+  [[nodiscard]] std::string subject() const { return make_wait_key(kAwaitRunEnd, pool, run); }
   [[nodiscard]] static bool is_empty(const WaitResult& answer) { return !answer.ended; }
   bool operator==(const Wait&) const = default;
 };
@@ -184,7 +184,7 @@ struct ListEvents {
     io("values", self.values, kValues);
   }
   [[nodiscard]] std::string subject() const {
-    return make_wait_key(only_ends ? kFollowsEnds : kFollows, pool, run, after);
+    return make_wait_key(only_ends ? kAwaitTaskEndEvents : kAwaitEvents, pool, run, after);
   }
   [[nodiscard]] static bool is_empty(const EventPage& answer) {
     return answer.tasks.empty() && !answer.ended;

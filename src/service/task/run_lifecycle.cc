@@ -30,8 +30,8 @@ size_t count_dependents(const Run& run, TaskNumber number) {
 }
 
 size_t size_of_task(const Submit::Task& task) {
-  constexpr size_t kRest = 64;  // an estimate for the key and the short fields
-  return kRest + task.name.size() + task.payload.size() + task.arguments.size();
+  constexpr size_t kOverheadBytes = 64;  // an estimate for the key and the short fields
+  return kOverheadBytes + task.name.size() + task.payload.size() + task.arguments.size();
 }
 
 // Cancelling or erasing many tasks takes several log entries, and a timer triggers each next step.
@@ -113,7 +113,7 @@ Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
     }
     return SubmitResult{.first = existing->second.value(), .known = 1};
   }
-  if (!accepts_tasks(*current->record) || current->record->tasks == limits::kTasksOfRunMax) {
+  if (!accepts_tasks(*current->record) || current->record->tasks == limits::kTasksPerRunMax) {
     // A rejected command must change nothing, so check first that the new run will accept the task.
     RETURN_IF_ERROR(check_tasks(nullptr, command, 1, 0));
     RETURN_IF_ERROR(check_shared_data_fits(nullptr, command.settings));
@@ -200,7 +200,7 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
                   "the run accepts no more tasks: it was sealed, or has ended. Choose another "
                   "name, or drop the old run first");
   }
-  if (first + command.tasks.size() - 1 > limits::kTasksOfRunMax) {
+  if (first + command.tasks.size() - 1 > limits::kTasksPerRunMax) {
     return Status(Code::kQuotaExceeded, "the run has reached its limit of tasks");
   }
   size_t bytes = 0;
@@ -237,7 +237,7 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
     });
   }
   const size_t class_count = pool == nullptr ? 0 : pool->requirement_classes.size();
-  if (class_count + requirement_keys.size() > limits::kTaskShapesMax) {
+  if (class_count + requirement_keys.size() > limits::kTaskRequirementClassesMax) {
     return Status(Code::kQuotaExceeded,
                   "the tasks of the pool have too many different requirements");
   }
@@ -334,7 +334,7 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
     Result<Submit::Task> task = task_to_retry(*old, number);
     RETURN_IF_ERROR(task);
     dependency_count += task->after.size() + task->after_success.size();
-    if (dependency_count > limits::kTaskAfterOfBatchMax) {
+    if (dependency_count > limits::kTaskBatchDependenciesMax) {
       return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
     }
     // The copy in the new run gets no dependencies. They have all ended, and their task numbers are

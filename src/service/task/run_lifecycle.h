@@ -3,8 +3,8 @@
 // follow-up work after each change.
 //
 // Long operations, such as cancelling or erasing a run, are incremental: one command handles at
-// most kTaskStepMax tasks. If work is left, the run sets a timer, which makes the leader propose
-// another command. In the meantime, tasks that await cancellation are not given to workers.
+// most kTasksPerCommandMax tasks. If work is left, the run sets a timer, which makes the leader
+// propose another command. In the meantime, tasks that await cancellation are not given to workers.
 #pragma once
 
 #include <algorithm>
@@ -25,7 +25,7 @@ class RunLifecycle {
 
   // Large runs are cancelled or erased over several commands, to keep each command short. Sets how
   // many tasks the next command may cancel or erase. Called before each command.
-  void reset_step_budget(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
+  void reset_step_budget(uint64_t steps = limits::kTasksPerCommandMax) { steps_left_ = steps; }
   void charge_steps(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
   Answer run(const Submit& command, const ApplyContext& context);
   Answer run(const Configure& command, const ApplyContext& context);

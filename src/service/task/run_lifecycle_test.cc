@@ -14,7 +14,7 @@ namespace {
 class RunLifecycleTest : public TaskComponentTest {
  protected:
   template <class V>
-  Answer apply(const V& command, uint64_t steps = limits::kTaskStepMax) {
+  Answer apply(const V& command, uint64_t steps = limits::kTasksPerCommandMax) {
     runs.reset_step_budget(steps);
     return runs.run(command, next());
   }
@@ -89,7 +89,7 @@ TEST_F(RunLifecycleTest, a_retry_is_refused_unless_its_name_is_free_and_short_en
 }
 
 TEST_F(RunLifecycleTest, the_number_of_distinct_requirements_per_pool_is_limited) {
-  for (uint64_t memory = 0; memory < limits::kTaskShapesMax; ++memory) {
+  for (uint64_t memory = 0; memory < limits::kTaskRequirementClassesMax; ++memory) {
     add(run, {.memory = memory});
   }
   EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .tasks = {{.cpu = 2}}})), Code::kQuotaExceeded);

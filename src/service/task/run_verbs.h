@@ -36,7 +36,7 @@ inline constexpr Rule kPool = {.min = 1,
                                .text = "Name of the worker pool (default: 'default').",
                                .example = R"("default")",
                                .resource = ResourceRole::kName};
-inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
+inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksPerRunMax};
 
 // Changes to the settings of a run. An unset field keeps the current setting or, for a new
 // run, selects the default.
@@ -135,27 +135,27 @@ struct Submit {
         .max = 100'000, .text = "Processors that the task needs (default: 1).", .example = "1"};
     static constexpr Rule kMemory = {.text = "Bytes of memory that the task needs (default: 0).",
                                      .example = "0"};
-    static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
+    static constexpr Rule kSlots = {.max = limits::kTaskRequirementsMax,
                                     .text =
                                         "Other resources that the task needs, such as GPUs. Use "
                                         "the resource names that the workers have registered."};
     static constexpr Rule kLocks = {
-        .max = limits::kTaskNeedsMax,
+        .max = limits::kTaskRequirementsMax,
         .text = "Lock names. Tasks of a pool that share a lock never run at the same time.",
         .item_rule = &kNeedName};
     static constexpr Rule kLabels = {
-        .max = limits::kTaskNeedsMax,
+        .max = limits::kTaskRequirementsMax,
         .text = "Only a worker that has all of these labels may run the task.",
         .item_rule = &kNeedName};
     static constexpr Rule kAlone = {
         .text = "Run no other task on the same worker at the same time (default: false).",
         .example = "false"};
     static constexpr Rule kAfter = {
-        .max = limits::kTaskAfterMax,
+        .max = limits::kTaskDependenciesMax,
         .text = "Positions of earlier tasks that must end before this task starts.",
         .item_rule = &kPosition};
     static constexpr Rule kNeeds = {
-        .max = limits::kTaskAfterMax,
+        .max = limits::kTaskDependenciesMax,
         .text = "Positions of earlier tasks. This task runs only if all of them succeed.",
         .item_rule = &kPosition};
     static constexpr Rule kExpected = {.text =
@@ -208,7 +208,7 @@ struct Submit {
     }
     bool operator==(const Task&) const = default;
   };
-  static constexpr Rule kFirst = {.max = limits::kTasksOfRunMax,
+  static constexpr Rule kFirst = {.max = limits::kTasksPerRunMax,
                                   .text =
                                       "Position of the first of these tasks in the run, starting "
                                       "at 1 (default: 0, append them).",
@@ -248,7 +248,7 @@ struct Submit {
       bytes += task.name.size() + task.payload.size() + task.arguments.size();
       dependency_count += task.after.size() + task.after_success.size();
     }
-    if (dependency_count > limits::kTaskAfterOfBatchMax) {
+    if (dependency_count > limits::kTaskBatchDependenciesMax) {
       return {Code::kTooLarge,
               "the tasks of a batch must wait for at most 100,000 others together"};
     }

@@ -18,18 +18,18 @@ namespace {
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
 // The lower bound for a batch's target duration. Each batch starts a process, so shorter batches
 // would spend too much of their time on startup.
-constexpr Duration kBatchLeast = Duration::millis(20);
+constexpr Duration kBatchDurationMin = Duration::millis(20);
 // Batches are sized so that the remaining work of a run yields this many batches per processor.
 // They thus get shorter towards the end of the run.
-constexpr uint64_t kShares = 4;
+constexpr uint64_t kBatchesPerProcessor = 4;
 // The maximum number of tasks of unknown duration in one batch. It is low because they may be slow.
-constexpr uint64_t kUnknownMax = 64;
+constexpr uint64_t kUnestimatedTasksMax = 64;
 // A random 64-bit number is below this threshold with probability 1/16. In that case the scheduler
 // picks a random run, regardless of priority, so that no run starves.
 constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
 // The maximum number of tasks that are examined to fill a batch. The candidates are the tasks that
 // directly follow the batch's first task in the run.
-constexpr uint64_t kNeighboursMax = 256;
+constexpr uint64_t kBatchCandidatesMax = 256;
 // The maximum total size of the tasks in one batch. Batches are added to a response until its size
 // exceeds kScanBytesMax. So kScanBytesMax plus one batch must fit into a network frame.
 constexpr size_t kBatchBytesMax = limits::kScanBytesMax / 2;
@@ -126,7 +126,7 @@ class CandidateSearch {
   [[nodiscard]] bool may_run_on_worker(const Run& run, const RequirementClass& requirement_class,
                                        std::string_view avoided_worker) {
     charge_steps(1);
-    size_t workers_left = avoided_worker == worker_.name ? limits::kTaskOthersSeenMax : 0;
+    size_t workers_left = avoided_worker == worker_.name ? limits::kTaskRetryCandidatesMax : 0;
     for (auto at = pool_.workers.begin();
          at != pool_.workers.end() && workers_left > 0 && !is_exhausted(); ++at, --workers_left) {
       const Worker& other = at->second;
@@ -207,17 +207,17 @@ std::vector<TaskNumber> build_batch(const SchedulerIndex& scheduler, const Chose
   const Run& run = scheduler.runs().at(choice.run);
   const std::set<TaskSortKey>& queue =
       run.wait_queues.find(choice.requirement_class->key)->second.find("")->second;
-  const uint64_t target_batch_count = kShares * std::max<uint64_t>(run.pool->cpu, 1);
+  const uint64_t target_batch_count = kBatchesPerProcessor * std::max<uint64_t>(run.pool->cpu, 1);
   const Duration duration_max =
-      std::clamp(run.record->expected_left / static_cast<int64_t>(target_batch_count), kBatchLeast,
-                 kBatchDurationMax);
+      std::clamp(run.record->expected_left / static_cast<int64_t>(target_batch_count),
+                 kBatchDurationMin, kBatchDurationMax);
   const uint64_t unestimated_max =
-      std::clamp<uint64_t>(run.waiting / target_batch_count, 1, kUnknownMax);
+      std::clamp<uint64_t>(run.waiting / target_batch_count, 1, kUnestimatedTasksMax);
   const Submit::Task first = scheduler.task_of(run, choice.task).spec;
   Duration total_duration = first.expected;
   size_t bytes = first.name.size() + first.payload.size();
   uint64_t unestimated = total_duration == Duration() ? 1 : 0;
-  const uint64_t end = std::min(run.record->tasks, choice.task.value() + kNeighboursMax);
+  const uint64_t end = std::min(run.record->tasks, choice.task.value() + kBatchCandidatesMax);
   for (TaskNumber next = choice.task.next(); next.value() <= end && batch.size() < max; ++next) {
     const Submit::Task task = scheduler.task_of(run, next).spec;
     total_duration = total_duration + task.expected;

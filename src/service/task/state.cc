@@ -356,9 +356,10 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
 // Explains why a task has not started. The text is empty if the task is not waiting.
 OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Task& task,
                        WaitExplainer& explainer) {
-  constexpr size_t kNamedMax = 8;  // dependencies listed by number; each costs a lookup
+  constexpr size_t kListedDependenciesMax =
+      8;  // dependencies listed by number; each costs a lookup
   if (task.task_status.state == TaskState::kDelayed) {
-    return {std::string(kWhyDelayed)};
+    return {std::string(kBackoffWaitReason)};
   }
   if (task.task_status.state != TaskState::kWaiting || run.unrunnable.contains(task.number)) {
     return {};
@@ -370,7 +371,7 @@ OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Ta
         .why;
   }
   const bool is_singular = blocked->second == 1;
-  if (task.spec.after.size() + task.spec.after_success.size() > kNamedMax) {
+  if (task.spec.after.size() + task.spec.after_success.size() > kListedDependenciesMax) {
     return {std::to_string(blocked->second) + " earlier " + (is_singular ? "task" : "tasks") +
             " must end first"};
   }
@@ -637,23 +638,23 @@ uint64_t State::ready(std::string_view subject) const {
   if (!reader.done()) {
     return 0;
   }
-  if (kind == kTakes || kind == kLeases) {
+  if (kind == kAwaitTasks || kind == kAwaitPushedTasks) {
     const Worker* const worker = scheduler_.find_worker(pool, name);
     const bool is_removed = worker == nullptr;
     const bool has_task =
         !is_removed &&
-        (kind == kTakes ? may_have_work(scheduler_, *worker)
-                        : !leases_after(scheduler_, *worker, after).attempts.empty());
+        (kind == kAwaitTasks ? may_have_work(scheduler_, *worker)
+                             : !leases_after(scheduler_, *worker, after).attempts.empty());
     return is_removed || has_task ? 1 : 0;
   }
   const Run* const run = scheduler_.find_run(pool, name);
   if (run == nullptr || run->record->state == RunState::kEnded) {
     return 1;
   }
-  const bool has_ended_tasks = kind != kWaitsForEnd && run->ended_by_sequence.upper_bound(after) !=
+  const bool has_ended_tasks = kind != kAwaitRunEnd && run->ended_by_sequence.upper_bound(after) !=
                                                            run->ended_by_sequence.end();
-  const bool has_changes = kind == kFollows && run->unfinished_by_sequence.upper_bound(after) !=
-                                                   run->unfinished_by_sequence.end();
+  const bool has_changes = kind == kAwaitEvents && run->unfinished_by_sequence.upper_bound(after) !=
+                                                       run->unfinished_by_sequence.end();
   return has_ended_tasks || has_changes ? 1 : 0;
 }
 

@@ -8,9 +8,9 @@ namespace {
 
 // The expected duration is a moving average, in which the old value weighs this many times as much
 // as a new sample.
-constexpr int64_t kOldShare = 3;
+constexpr int64_t kOldAverageWeight = 3;
 // If statistics for too many tests are stored, the least recently run of this many is evicted.
-constexpr int kForgetAmong = 16;
+constexpr int kEvictionSampleSize = 16;
 
 }  // namespace
 
@@ -24,7 +24,7 @@ void SuiteHistory::record_outcome(const std::string& key, const Outcome& outcome
     test.expected = outcome.duration;
   } else if (!outcome.has_failed) {
     // Update the moving average by the difference, because a weighted sum could overflow.
-    test.expected = test.expected + (outcome.duration - test.expected) / (kOldShare + 1);
+    test.expected = test.expected + (outcome.duration - test.expected) / (kOldAverageWeight + 1);
   }
   ++test.runs;
   if (outcome.has_failed) {
@@ -51,7 +51,8 @@ void SuiteHistory::record_outcome(const std::string& key, const Outcome& outcome
 }
 
 // Evicts the statistics of one test if too many are stored. To approximate LRU, it examines
-// kForgetAmong tests, starting at the cursor eviction_cursor_, and picks the least recently run.
+// kEvictionSampleSize tests, starting at the cursor eviction_cursor_, and picks the least recently
+// run.
 void SuiteHistory::evict_if_full() {
   if (test_count_ <= tests_max_) {
     return;
@@ -60,7 +61,7 @@ void SuiteHistory::evict_if_full() {
   Stamp oldest_at = Stamp::never();
   const std::string first(1, static_cast<char>(RecordKind::kTest));
   Table::Cursor cursor = table_.at_or_after(std::max(eviction_cursor_, first));
-  for (int scanned = 0; scanned < kForgetAmong; ++scanned, cursor.next()) {
+  for (int scanned = 0; scanned < kEvictionSampleSize; ++scanned, cursor.next()) {
     if (!cursor.valid()) {
       cursor = table_.at_or_after(first);  // wrap around; test records are the last in the table
     }

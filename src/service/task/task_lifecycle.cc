@@ -13,16 +13,17 @@ namespace quorate::service::task {
 namespace {
 
 // The duration that is assumed for a task without an estimate.
-constexpr Duration kUnknownTime = Duration::millis(100);
+constexpr Duration kDefaultTaskDuration = Duration::millis(100);
 // The backoff before a retry doubles with each failure, up to this limit. If the configured initial
 // backoff already exceeds the limit, it is neither doubled nor shortened.
 constexpr Duration kPauseMax = Duration::seconds(3'600);
-// One command may cancel at most kTaskStepMax tasks. A task with many dependencies takes longer to
-// decode, so every kOthersPerStep dependencies count as one more task towards that limit.
-constexpr size_t kOthersPerStep = 50;
+// One command may cancel at most kTasksPerCommandMax tasks. A task with many dependencies takes
+// longer to decode, so every kDependenciesPerStep dependencies count as one more task towards that
+// limit.
+constexpr size_t kDependenciesPerStep = 50;
 
 Duration estimated_duration(const Submit::Task& task) {
-  return task.expected == Duration() ? kUnknownTime : task.expected;
+  return task.expected == Duration() ? kDefaultTaskDuration : task.expected;
 }
 
 Duration backoff_after(uint64_t failures, Duration initial_backoff) {
@@ -307,7 +308,7 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
   // A lost worker does not use up the task's retries; losses have their own limit.
-  const bool will_retry = is_lost ? next.losses < limits::kTaskLossesMax
+  const bool will_retry = is_lost ? next.losses < limits::kTaskWorkerLossesMax
                                   : has_failed && !is_final && next.failures <= retries;
   if (will_retry && run.record->outcome == RunOutcome::kNone) {
     Duration backoff;
@@ -397,7 +398,7 @@ uint64_t TaskLifecycle::abort_task(Run& run, TaskNumber number, Verdict verdict,
     begin_stopping(run, number);
   }
   update_dependents(run, number, false);
-  return dependency_count / kOthersPerStep;
+  return dependency_count / kDependenciesPerStep;
 }
 
 // Undoes the lease of a task that the worker hands back without having started it. If the task had

@@ -240,10 +240,10 @@ TEST(task_verbs, each_command_needs_its_rights) {
       {Cancel{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Rerun{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Drop{.run = "a/r", .pool = "a/p"}, rights::kAdmin | rights::kWrite},
-      {Register{.worker = "w", .pool = "a/p"}, kToWork},
-      {LeaseTasks{.worker = "w", .pool = "a/p"}, kToWork},
-      {Report{.pool = "a/p"}, kToWork},
-      {Leave{.worker = "w", .pool = "a/p"}, kToWork},
+      {Register{.worker = "w", .pool = "a/p"}, kWorkerRights},
+      {LeaseTasks{.worker = "w", .pool = "a/p"}, kWorkerRights},
+      {Report{.pool = "a/p"}, kWorkerRights},
+      {Leave{.worker = "w", .pool = "a/p"}, kWorkerRights},
   };
   for (const auto& row : kRows) {
     for (const uint8_t right : {rights::kRead, rights::kWrite, rights::kAdmin}) {
@@ -293,8 +293,8 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
   const std::string task_name(limits::kTaskNameBytesMax, 't');
   const std::string output(limits::kTaskOutputBytesMax, 'o');
   const std::string message(limits::kTaskMessageBytesMax, 'm');
-  const std::vector<std::string_view> names(limits::kTaskNeedsMax, name);
-  const std::vector<ResourceAmount> slots(limits::kTaskNeedsMax, {name, 1});
+  const std::vector<std::string_view> names(limits::kTaskRequirementsMax, name);
+  const std::vector<ResourceAmount> slots(limits::kTaskRequirementsMax, {name, 1});
   State state;
   uint64_t index = 0;
   const auto run = [&](const Command& command) {
@@ -309,7 +309,7 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
   submit.tasks.front().locks = names;
   submit.tasks.front().labels = names;
   EXPECT_EQ(run(submit), Code::kOk);
-  const std::vector<TaskNumber> others(limits::kTaskAfterMax, TaskNumber(1));
+  const std::vector<TaskNumber> others(limits::kTaskDependenciesMax, TaskNumber(1));
   EXPECT_EQ(run(Submit{.run = name,
                        .pool = name,
                        .tasks = {{.name = "t", .after = others, .after_success = others}}}),

@@ -94,7 +94,7 @@ Result<NewLeases> WorkerCommandExecutor::lease_tasks(const LeaseTasks& command,
   size_t bytes = 0;
   for (uint64_t classes_scanned = 0;
        leased.size() < command.limit && bytes < limits::kScanBytesMax &&
-       classes_scanned < limits::kTaskShapesSeenMax && may_search();
+       classes_scanned < limits::kTaskRequirementChecksMax && may_search();
        classes_scanned += pool.requirement_classes.size()) {
     const std::optional<ChosenTask> choice =
         choose_task(scheduler_, *worker, search_steps_, limits::kTaskSearchStepsHardMax);
@@ -151,9 +151,9 @@ void WorkerCommandExecutor::push_tasks(std::string_view pool_name, const ApplyCo
   scheduler_.yields().add(pool.requirement_classes.size() / 4);
   uint64_t batches_left = limits::kTaskPushMax;
   uint64_t classes_scanned = 0;
-  for (auto at = pool.push_workers.begin();
-       at != pool.push_workers.end() && batches_left > 0 &&
-       classes_scanned < limits::kTaskShapesSeenMax && !pool.run_queue.empty() && may_search();
+  for (auto at = pool.push_workers.begin(); at != pool.push_workers.end() && batches_left > 0 &&
+                                            classes_scanned < limits::kTaskRequirementChecksMax &&
+                                            !pool.run_queue.empty() && may_search();
        classes_scanned += pool.requirement_classes.size()) {
     scheduler_.yields().add(4);
     const FreeCapacityKey capacity_key = *at;
@@ -163,14 +163,14 @@ void WorkerCommandExecutor::push_tasks(std::string_view pool_name, const ApplyCo
     }
     const uint64_t held = worker.running();
     std::optional<ChosenTask> choice;
-    if (std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax) {
+    if (std::max<uint64_t>(held, worker.batches.size()) < limits::kTasksPerWorkerMax) {
       choice = choose_task(scheduler_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
     }
     if (!choice.has_value()) {
       ++at;
       continue;
     }
-    (void)lease_batch(*choice, worker, limits::kTaskHeldMax - held, context);
+    (void)lease_batch(*choice, worker, limits::kTasksPerWorkerMax - held, context);
     --batches_left;
     at = pool.push_workers.lower_bound(
         capacity_key);  // the lease has changed this worker's position in `push_workers`

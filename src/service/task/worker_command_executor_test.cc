@@ -51,20 +51,20 @@ TEST_F(WorkerCommandTest, a_task_is_pushed_to_the_worker_with_the_largest_number
 
 TEST_F(WorkerCommandTest, the_number_of_tasks_pushed_to_one_worker_is_limited) {
   lease_tasks({.worker = "w", .push = true});
-  for (size_t count = 0; count < limits::kTaskHeldMax + 500; ++count) {
+  for (size_t count = 0; count < limits::kTasksPerWorkerMax + 500; ++count) {
     Submit::Task task = {.family = "f", .cpu = 0};
     task.expected = Duration::millis(1);
     add(run, task);
   }
   dispatcher.push_tasks(kDefaultPool, next());
-  EXPECT_EQ(worker.running(), limits::kTaskHeldMax);
+  EXPECT_EQ(worker.running(), limits::kTasksPerWorkerMax);
 }
 
 // The worker "large" needs a long search to find that none of the waiting tasks fits it.
 class TaskSearch : public WorkerCommandTest {
  protected:
   TaskSearch() {
-    const std::vector<std::string_view> labels(limits::kTaskNeedsMax, "label");
+    const std::vector<std::string_view> labels(limits::kTaskRequirementsMax, "label");
     dispatcher.run(Register{.worker = "large", .labels = labels}, next());
     for (uint64_t cpu = 3; cpu < 1'000; ++cpu) {
       add(run, {.cpu = cpu, .labels = labels});
@@ -90,7 +90,7 @@ TEST_F(TaskSearch, a_runnable_task_is_found_even_after_earlier_searches_used_up_
   for (int count = 0; count < 20; ++count) {
     EXPECT_EQ(take_in_same_entry("large"), 0u);
   }
-  EXPECT_GT(scheduler.yields().total(), kEntryOwnStepsMax);
+  EXPECT_GT(scheduler.yields().total(), kEntryOwnServiceStepsMax);
   EXPECT_EQ(take_in_same_entry("w"), 1u);
 }
 

@@ -11,7 +11,15 @@ namespace {
 
 // The reason why a worker cannot run a task, in the order of the checks. A larger value means that
 // the worker has passed more checks.
-enum class MismatchReason : uint8_t { kNoWorker, kLabels, kSize, kUnfit, kDraining, kRoom, kNone };
+enum class MismatchReason : uint8_t {
+  kNoWorker,
+  kLabels,
+  kSize,
+  kUnfit,
+  kDraining,
+  kNoFreeCapacity,
+  kNone
+};
 
 bool has_label(const Worker& worker, std::string_view label) {
   const std::vector<std::string_view>& labels = worker.record->labels;
@@ -70,7 +78,7 @@ MismatchReason mismatch_reason(const Run& run, const Worker& worker,
     return MismatchReason::kDraining;
   }
   if (!fits_now(*run.pool, worker, requirements)) {
-    return MismatchReason::kRoom;
+    return MismatchReason::kNoFreeCapacity;
   }
   return MismatchReason::kNone;
 }
@@ -172,18 +180,18 @@ std::vector<WaitReason> WaitExplainer::explain(const Run& run) {
   // sort before temporary ones.
   std::map<std::pair<bool, std::string>, uint64_t> counts;
   for (auto at = run.wait_queues.begin();
-       at != run.wait_queues.end() && work_done_ < limits::kTaskWhySeenMax; ++at) {
+       at != run.wait_queues.end() && work_done_ < limits::kTaskWaitReasonChecksMax; ++at) {
     const WaitReason& wait_reason =
         explain(run, run.pool->requirement_classes.find(at->first)->second);
     for (const auto& [avoided_worker, tasks] : at->second) {
       counts[{!wait_reason.is_stuck, wait_reason.why.text}] += tasks.size();
     }
   }
-  counts[{true, std::string(kWhyDelayed)}] = run.delayed.size();
+  counts[{true, std::string(kBackoffWaitReason)}] = run.delayed.size();
   counts[{true, "earlier tasks must end first"}] = run.blocked.size();
   std::vector<WaitReason> reasons;
   for (const auto& [reason, tasks] : counts) {
-    if (tasks != 0 && !reason.second.empty() && reasons.size() < limits::kTaskWhyMax) {
+    if (tasks != 0 && !reason.second.empty() && reasons.size() < limits::kTaskWaitReasonsMax) {
       reasons.push_back({{reason.second}, !reason.first, tasks});
     }
   }
@@ -200,15 +208,15 @@ const WaitReason& WaitExplainer::explain(const Run& run,
 }
 
 WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& requirements) {
-  constexpr uint64_t kCostOfSentence = 20;
-  work_done_ += kCostOfSentence;
+  constexpr uint64_t kReasonFormattingCost = 20;
+  work_done_ += kReasonFormattingCost;
   MismatchReason closest_mismatch = MismatchReason::kNoWorker;
   std::vector<std::string_view> missing = requirements.labels;
   for (const auto& [name, worker] : run.pool->workers) {
     work_done_ += 1 + (requirements.labels.size() + 1) * worker.record->labels.size() +
                   requirements.slots.size() * worker.record->slots.size() +
                   requirements.locks.size();
-    if (work_done_ > limits::kTaskWhySeenMax) {
+    if (work_done_ > limits::kTaskWaitReasonChecksMax) {
       return {};
     }
     closest_mismatch = std::max(closest_mismatch, mismatch_reason(run, worker, requirements));
@@ -226,7 +234,7 @@ WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& requireme
       return wait_reason_of("the workers that fit have refused the run", true);
     case MismatchReason::kDraining:
       return wait_reason_of("the workers that fit take no more tasks", true);
-    case MismatchReason::kRoom:
+    case MismatchReason::kNoFreeCapacity:
       return wait_reason_of(no_capacity_text(*run.pool, requirements), false);
     case MismatchReason::kNone: break;
   }

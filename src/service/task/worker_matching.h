@@ -24,7 +24,8 @@ namespace quorate::service::task {
 // Makes a name, which may contain any bytes, printable for use in a message.
 [[nodiscard]] std::string printable(std::string_view name);
 
-inline constexpr std::string_view kWhyDelayed = "the backoff before a retry has not passed yet";
+inline constexpr std::string_view kBackoffWaitReason =
+    "the backoff before a retry has not passed yet";
 
 // Explains why tasks are waiting, and caches the explanations for one query. Of all the
 // workers of the pool, it picks the one that comes closest to being able to run the task, and
@@ -33,8 +34,8 @@ class WaitExplainer {
  public:
   [[nodiscard]] std::vector<WaitReason> explain(const Run& run);
   // Explains why the run's tasks with the requirements `requirement_class` are waiting. To bound
-  // the cost of a query, at most kTaskWhySeenMax workers and labels are examined in total. After
-  // that, explanations are empty.
+  // the cost of a query, at most kTaskWaitReasonChecksMax workers and labels are examined in total.
+  // After that, explanations are empty.
   [[nodiscard]] const WaitReason& explain(const Run& run,
                                           const RequirementClass& requirement_class);
 

@@ -46,7 +46,7 @@ inline constexpr Rule kInstance = {.text =
                                    .example = "4711"};
 inline constexpr Rule kAttempt = {.example = R"("3-17-4711")"};
 inline constexpr Rule kHeld = {
-    .max = limits::kTaskHeldMax,
+    .max = limits::kTasksPerWorkerMax,
     .text = "All attempts of the worker whose results have not been acknowledged yet.",
     .example = R"(["3-17-4711"])",
     .item_rule = &kAttempt};
@@ -54,7 +54,7 @@ inline constexpr Rule kWorkerStatus = {
     .max = limits::kNameBytesMax,
     .text = "A status to show for the worker. It does not affect which tasks the worker gets.",
     .example = R"("running")"};
-inline constexpr Rule kAttributes = {.max = limits::kTaskNeedsMax,
+inline constexpr Rule kAttributes = {.max = limits::kTaskRequirementsMax,
                                      .text = "Names and values to show for the worker.",
                                      .example = R"({"cpu_usage":"80"})",
                                      .word = "attribute"};
@@ -81,7 +81,7 @@ struct Register {
   using Answer = RegisterResult;
   static constexpr Verb kVerb = {.name = "register",
                                  .text = "Register a worker with its resources and labels.",
-                                 .rights = kToWork,
+                                 .rights = kWorkerRights,
                                  .http = "PUT /v1/workers/{worker...}",
                                  .reply = "instance",
                                  .cli_text = "instance {instance}"};
@@ -91,9 +91,9 @@ struct Register {
                                 .example = "8"};
   static constexpr Rule kMemory = {.text = "Bytes of memory for tasks (default: 0, no limit).",
                                    .example = "17179869184"};
-  static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
+  static constexpr Rule kSlots = {.max = limits::kTaskRequirementsMax,
                                   .text = "Other resources that tasks may need, such as GPUs."};
-  static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
+  static constexpr Rule kLabels = {.max = limits::kTaskRequirementsMax,
                                    .text = "Capabilities of the worker that tasks may require.",
                                    .example = R"(["linux","x86"])",
                                    .item_rule = &kNeedName};
@@ -140,7 +140,7 @@ struct UpdateStatus {
       .text =
           "Store the status and attributes of a worker, and renew its lease. A status or an "
           "attribute that is omitted keeps its value.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/status",
       .word = "-"};
 
@@ -173,7 +173,7 @@ struct LeaseTasks {
   static constexpr Verb kVerb = {
       .name = "take",
       .text = "Get tasks to run. If none fits the free resources of the worker, wait for one.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/take",
       .reply = "tasks"};
   static constexpr Rule kNumber = {.text =
@@ -181,7 +181,7 @@ struct LeaseTasks {
                                        "delayed request with an outdated number gets no tasks.",
                                    .example = "1"};
   static constexpr Rule kLimit = {
-      .max = limits::kTaskHeldMax,
+      .max = limits::kTasksPerWorkerMax,
       .text = "Maximum number of tasks to lease; 0 is allowed (default: 1).",
       .example = "8",
       .word = "count"};
@@ -210,7 +210,7 @@ struct LeaseTasks {
   }
   // Blocked LeaseTasks calls are woken per worker, not per pool, because a task that fits one
   // worker may not fit another.
-  [[nodiscard]] std::string subject() const { return make_wait_key(kTakes, pool, worker); }
+  [[nodiscard]] std::string subject() const { return make_wait_key(kAwaitTasks, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] static bool is_empty(const LeaseResult& answer) {
     return answer.tasks.empty() && answer.last.none();
@@ -228,12 +228,12 @@ struct ReturnTasks {
       .text =
           "Return tasks that have not started. This does not count as an attempt. Set `unfit` "
           "if the worker cannot run them: it then gets no more tasks from the same runs.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/attempts/return",
       .reply = "count",
       .cli_text = "returned {count}"};
   static constexpr Rule kAttempts = {.min = 1,
-                                     .max = limits::kTaskHeldMax,
+                                     .max = limits::kTasksPerWorkerMax,
                                      .text = "Ids of the attempts, from the response to `take`.",
                                      .item_rule = &kAttempt};
 
@@ -278,11 +278,12 @@ struct Report {
           "order: counted (final), repeated (the task is retried), known (a duplicate), "
           "superseded (too late) or unknown (no such attempt). "
           "In every case, the result is acknowledged and need not be sent again.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/attempts/report",
       .reply = "fates",
       .cli_text = "counted {counted}"};
-  static constexpr Rule kResults = {.min = 1, .max = limits::kTaskHeldMax, .text = "The results."};
+  static constexpr Rule kResults = {
+      .min = 1, .max = limits::kTasksPerWorkerMax, .text = "The results."};
 
   std::string_view pool = kDefaultPool;
   std::vector<TaskResult> results = {};
@@ -308,7 +309,7 @@ struct Drain {
   static constexpr Verb kVerb = {
       .name = "drain",
       .text = "Give a worker no new tasks, and let it finish its current ones.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/drain",
       .reply = "running",
       .cli_text = "{running} tasks still run there"};
@@ -331,7 +332,7 @@ struct Leave {
   using Answer = LeaveResult;
   static constexpr Verb kVerb = {.name = "leave",
                                  .text = "Remove a worker. Its unfinished tasks run elsewhere.",
-                                 .rights = kToWork,
+                                 .rights = kWorkerRights,
                                  .http = "DELETE /v1/workers/{worker...}",
                                  .reply = "ok",
                                  .cli_text = "removed"};
@@ -371,7 +372,7 @@ struct Heartbeat {
       .text =
           "Send a worker's heartbeat. `stop` lists the attempts that the worker must stop. After "
           "not_found or lease_lost, the worker must register again.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/beat",
       .reply = "stop"};
 
@@ -397,7 +398,7 @@ struct FetchAssigned {
       .text =
           "Wait for the tasks that the cluster has assigned to this worker on its own initiative. "
           "The cluster does that for workers that have chosen push mode in `take`.",
-      .rights = kToWork,
+      .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/next",
       .reply = "tasks"};
   static constexpr Rule kAfter = {
@@ -414,7 +415,9 @@ struct FetchAssigned {
     io("instance", self.instance, kInstance);
     io("after", self.after, kAfter);
   }
-  [[nodiscard]] std::string subject() const { return make_wait_key(kLeases, pool, worker, after); }
+  [[nodiscard]] std::string subject() const {
+    return make_wait_key(kAwaitPushedTasks, pool, worker, after);
+  }
   [[nodiscard]] static bool is_empty(const LeaseResult& answer) { return answer.tasks.empty(); }
   bool operator==(const FetchAssigned&) const = default;
 };

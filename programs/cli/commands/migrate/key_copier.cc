@@ -16,11 +16,11 @@ namespace {
 using kv::ElementCursor;
 using redis::Type;
 
-constexpr uint64_t kElementsAtOnce = 500;
-constexpr size_t kCommandsAtOnce = 1'000;
+constexpr uint64_t kElementsPerCommand = 500;
+constexpr size_t kCommandsPerBatch = 1'000;
 // The target size of a command and of a batch of commands. Nothing more is added once this size is
 // reached.
-constexpr size_t kEnoughBytes = 1024 * 1024;
+constexpr size_t kTargetBatchBytes = 1024 * 1024;
 
 size_t size_of(const Strings& words) {
   size_t bytes = 0;
@@ -155,7 +155,7 @@ class CollectionReader {
       }
       bytes += size_of(element);
       std::move(element.begin(), element.end(), std::back_inserter(command));
-      if (bytes >= kEnoughBytes || &element == &elements.back()) {
+      if (bytes >= kTargetBatchBytes || &element == &elements.back()) {
         RETURN_IF_ERROR(emit(std::exchange(command, command_prefix)));
         bytes = 0;
       }
@@ -193,7 +193,7 @@ class CollectionReader {
   Status read_pending(const std::string& group) {
     for (std::string from = "-"; !from.empty();) {
       const Result<std::vector<ReplyTree>> replies = source_.run(
-          {{"TIME"}, {"XPENDING", key_, group, from, "+", std::to_string(kElementsAtOnce)}});
+          {{"TIME"}, {"XPENDING", key_, group, from, "+", std::to_string(kElementsPerCommand)}});
       RETURN_IF_ERROR(replies);
       const ReplyTree& time = replies->front();
       const ReplyTree& page = replies->back();
@@ -218,7 +218,7 @@ class CollectionReader {
       }
       RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", "0"}));
       RETURN_IF_ERROR(emit({"XSETID", key_, "0-0", "ENTRIESADDED", "0"}));
-      const bool is_last = page.items.size() < kElementsAtOnce;
+      const bool is_last = page.items.size() < kElementsPerCommand;
       if (is_last) {
         from = "";
       } else {
@@ -324,9 +324,10 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
       if (key_metadata[2].number >= 0) {
         estimated_expiry = static_cast<int64_t>(now_millis()) + key_metadata[2].number;
       }
-      found.emplace_back(ElementCursor{.type = *type, .key = keys[at], .limit = kElementsAtOnce},
-                         key_metadata[1].is_error() ? estimated_expiry
-                                                    : std::max<int64_t>(key_metadata[1].number, 0));
+      found.emplace_back(
+          ElementCursor{.type = *type, .key = keys[at], .limit = kElementsPerCommand},
+          key_metadata[1].is_error() ? estimated_expiry
+                                     : std::max<int64_t>(key_metadata[1].number, 0));
       commands.push_back(found.back().first.command());
     }
   }
@@ -415,11 +416,11 @@ class FingerprintSink final : public KeySink {
 
 std::string describe_difference(const FingerprintSink::Fingerprint& source,
                                 const FingerprintSink::Fingerprint& target) {
-  constexpr int64_t kClocksDifferMillis = 1'000;
+  constexpr int64_t kClockSkewMillisMax = 1'000;
   if (source.hashes.empty() != target.hashes.empty()) {
     const int64_t end = std::max(source.end, target.end);
     const bool has_ended =
-        end != 0 && end < static_cast<int64_t>(now_millis()) + kClocksDifferMillis;
+        end != 0 && end < static_cast<int64_t>(now_millis()) + kClockSkewMillisMax;
     if (has_ended) {
       return "";
     }
@@ -431,7 +432,7 @@ std::string describe_difference(const FingerprintSink::Fingerprint& source,
   if (source.hashes != target.hashes) {
     return "its contents differ";
   }
-  if (std::abs(source.end - target.end) > kClocksDifferMillis) {
+  if (std::abs(source.end - target.end) > kClockSkewMillisMax) {
     return "its expiry time differs";
   }
   return "";
@@ -440,9 +441,9 @@ std::string describe_difference(const FingerprintSink::Fingerprint& source,
 }  // namespace
 
 Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
-  for (size_t at = 0; at < keys.size(); at += kKeysAtOnce) {
-    RETURN_IF_ERROR(
-        read_key_batch(source, keys.subspan(at, std::min(kKeysAtOnce, keys.size() - at)), sink));
+  for (size_t at = 0; at < keys.size(); at += kKeysPerPipeline) {
+    RETURN_IF_ERROR(read_key_batch(
+        source, keys.subspan(at, std::min(kKeysPerPipeline, keys.size() - at)), sink));
   }
   return Status::success();
 }
@@ -467,9 +468,9 @@ Result<std::map<std::string, std::string>> compare_keys(RedisEndpoint& source,
 
 Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> keys) {
   Strings found;
-  for (size_t begin = 0; begin < keys.size(); begin += kCommandsAtOnce) {
+  for (size_t begin = 0; begin < keys.size(); begin += kCommandsPerBatch) {
     std::vector<Strings> commands;
-    for (size_t at = begin; at < std::min(keys.size(), begin + kCommandsAtOnce); ++at) {
+    for (size_t at = begin; at < std::min(keys.size(), begin + kCommandsPerBatch); ++at) {
       commands.push_back({"EXISTS", keys[at]});
     }
     const Result<std::vector<ReplyTree>> replies = peer.run(commands);
@@ -503,7 +504,7 @@ Status KeyWriter::add_command(const std::string& key, Strings command) {
   if (command.front() == "DEL") {
     collections_.push_back(key);
   }
-  if (bytes > limits::kValueBytesMax + limits::kRedisMemberBytesMax + 2 * kEnoughBytes) {
+  if (bytes > limits::kValueBytesMax + limits::kRedisMemberBytesMax + 2 * kTargetBatchBytes) {
     failures.emplace(key, "a value or an element is larger than 8 MiB");
   }
   if (command.front() == "HPEXPIREAT") {
@@ -522,7 +523,7 @@ Status KeyWriter::add_command(const std::string& key, Strings command) {
   commands_.push_back(std::move(command));
   keys_.push_back(key);
   bytes_ += bytes;
-  if (bytes_ < kEnoughBytes && commands_.size() < kCommandsAtOnce) {
+  if (bytes_ < kTargetBatchBytes && commands_.size() < kCommandsPerBatch) {
     return Status::success();
   }
   return send();

@@ -26,7 +26,7 @@ class KeySink {
 };
 
 // The number of keys that are read with one batch of pipelined commands.
-inline constexpr size_t kKeysAtOnce = 200;
+inline constexpr size_t kKeysPerPipeline = 200;
 // Reads the keys from `source`, and passes the commands that rebuild them to `sink`. Keys that do
 // not exist are skipped. A key that is modified meanwhile may be read in an inconsistent state.
 [[nodiscard]] Status read_keys(RedisEndpoint& source, std::span<const std::string> keys,

@@ -22,7 +22,7 @@
 namespace quorate::cli {
 namespace {
 
-constexpr timeval kRedisSilence = {.tv_sec = 60, .tv_usec = 0};
+constexpr timeval kRedisSocketTimeout = {.tv_sec = 60, .tv_usec = 0};
 
 std::string socket_error_text() {
   const unsigned long error = ERR_get_error();
@@ -123,7 +123,8 @@ Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_f
   const auto descriptor = static_cast<int>(BIO_get_fd(socket_.get(), nullptr));
   (void)BIO_set_tcp_ndelay(descriptor, 1);
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
-    (void)::setsockopt(descriptor, SOL_SOCKET, option, &kRedisSilence, sizeof(kRedisSilence));
+    (void)::setsockopt(descriptor, SOL_SOCKET, option, &kRedisSocketTimeout,
+                       sizeof(kRedisSocketTimeout));
   }
   if (url.is_tls) {
     RETURN_IF_ERROR(add_tls(url.address.host, ca_file));

@@ -433,7 +433,7 @@ class RedisImport {
   }
 
   Status for_each_batch(std::string_view verb, Work work) {
-    constexpr size_t kBatchKeys = 5 * kKeysAtOnce;
+    constexpr size_t kBatchKeys = 5 * kKeysPerPipeline;
     size_t total = 0;
     for (Database& database : databases_) {
       RETURN_IF_ERROR(prepare_keys(database));
@@ -477,13 +477,13 @@ class RedisImport {
 
   // Returns the number of calls of each command, or nothing if the server does not report them.
   std::map<std::string, int64_t> count_calls() {
-    constexpr std::string_view kCalls = ":calls=";
+    constexpr std::string_view kCallsField = ":calls=";
     const Result<ReplyTree> info = source_.run_one({"INFO", "commandstats"});
     std::istringstream lines(info.ok() ? info->text : "");
     std::map<std::string, int64_t> calls;
     for (std::string line; std::getline(lines, line);) {
-      if (const size_t at = line.find(kCalls); at != std::string::npos) {
-        calls[line.substr(0, at)] = std::atoll(&line[at + kCalls.size()]);
+      if (const size_t at = line.find(kCallsField); at != std::string::npos) {
+        calls[line.substr(0, at)] = std::atoll(&line[at + kCallsField.size()]);
       }
     }
     return calls;

@@ -21,7 +21,7 @@ class CheckpointedMessages {
 
   // Must be called before each attempt to receive messages.
   void record_read(Clock::time_point now) {
-    reading_time_ += std::min<Clock::duration>(now - last_read_at_, kReadMax);
+    reading_time_ += std::min<Clock::duration>(now - last_read_at_, kReadGapMax);
     last_read_at_ = now;
   }
   // Does nothing if the message is already known.
@@ -32,7 +32,7 @@ class CheckpointedMessages {
   // Drops the messages that can no longer be redelivered.
   void evict_expired() {
     std::erase_if(messages_, [this](const auto& entry) {
-      return reading_time_ - entry.second.added_at > kRememberFor;
+      return reading_time_ - entry.second.added_at > kDedupRetention;
     });
   }
 
@@ -48,10 +48,10 @@ class CheckpointedMessages {
   }
 
  private:
-  static constexpr auto kRememberFor = std::chrono::minutes(2);
+  static constexpr auto kDedupRetention = std::chrono::minutes(2);
   // The most that one call of record_read() adds to the time spent reading. A longer gap between
   // calls means that the job was busy elsewhere, and could not have seen a redelivery.
-  static constexpr auto kReadMax = std::chrono::seconds(1);
+  static constexpr auto kReadGapMax = std::chrono::seconds(1);
 
   struct CheckpointedReceipt {
     std::string receipt;

@@ -25,13 +25,13 @@ namespace {
 using Clock = std::chrono::steady_clock;
 
 // This many writes are sent before waiting for their responses, so that Raft can batch them.
-constexpr size_t kWritesAtOnce = 4'096;
+constexpr size_t kWritesInFlightMax = 4'096;
 // Limits the keys per request, since each value in the response may be large.
-constexpr size_t kLookupsAtOnce = 256;
+constexpr size_t kLookupKeysPerRequest = 256;
 constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
 // If writes are rejected for this long because the keyspace is full, the job's process fails and is
 // restarted. That makes the reason for the stall visible in the job's status.
-constexpr auto kKeyedTimeout = std::chrono::seconds(5);
+constexpr auto kKeyspaceFullTimeout = std::chrono::seconds(5);
 
 // Returns true if a write was rejected because the keyspace or queue has reached its quota, or
 // because a node is short of memory.
@@ -172,7 +172,7 @@ class RedisKeySink final : public Sink {
     for (Reader reader(sealed); reader.remaining() > 0;) {
       const std::string_view name = reader.bytes();
       rows.emplace_back(name, reader.bytes());
-      if (rows.size() == kWritesAtOnce) {
+      if (rows.size() == kWritesInFlightMax) {
         RETURN_IF_ERROR(write(std::exchange(rows, {})));
       }
     }
@@ -261,13 +261,13 @@ class RedisKeySink final : public Sink {
   }
 
   // Writes the rows, and retries while the keyspace is full. A job on a worker gives up after
-  // kKeyedTimeout, is restarted, and writes the rows again. A local job (fence() is null) would not
-  // be restarted, so it retries forever.
+  // kKeyspaceFullTimeout, is restarted, and writes the rows again. A local job (fence() is null)
+  // would not be restarted, so it retries forever.
   Status write(std::vector<Row> rows) {
     const auto send_with = [&](auto function) {
       return send_items(
           std::move(rows), [&](const Row& row) { return (this->*function)(row); },
-          fence() == nullptr ? Clock::duration::max() : Clock::duration(kKeyedTimeout));
+          fence() == nullptr ? Clock::duration::max() : Clock::duration(kKeyspaceFullTimeout));
     };
     Status status;
     if (encoding_.type == Type::kString) {
@@ -377,8 +377,8 @@ Result<std::unique_ptr<Sink>> open_key_sink(Client& client, const Fence& fence,
       std::make_unique<RedisKeySink>(client, fence, table.name, std::move(encoding)));
 }
 
-constexpr uint64_t kPlacesPerWriter = 1 << 24;
-constexpr uint64_t kPlacesAtOnce = 4'096;
+constexpr uint64_t kSequencesPerWriter = 1 << 24;
+constexpr uint64_t kSequencesPerBlock = 4'096;
 constexpr size_t kBatchBytes = 1 << 20;
 // How long the sink relies on a queue to deduplicate resent rows. The queue remembers the sequence
 // numbers of each sender (its "writer name") for seven days; one day is subtracted as a margin for
@@ -390,14 +390,14 @@ constexpr kernel::Time kQueueRetention = kernel::Time{6} * 86'400 * 1'000'000;
 // duplicates of another process's rows.
 uint64_t random_first_sequence() {
   std::random_device random;
-  return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
+  return ((uint64_t{random()} << 32) + random()) / kSequencesPerWriter * kSequencesPerWriter;
 }
 
 // Returns the index after the last row of the batch that starts at rows[begin]. `sequence` is the
-// sequence number of that first row. A batch stays within one block of kPlacesAtOnce sequence
+// sequence number of that first row. A batch stays within one block of kSequencesPerBlock sequence
 // numbers, because the next block may go to another partition of the queue (see QueueWriter).
 size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t sequence) {
-  const uint64_t max = kPlacesAtOnce - sequence % kPlacesAtOnce;
+  const uint64_t max = kSequencesPerBlock - sequence % kSequencesPerBlock;
   size_t end = begin;
   for (size_t bytes = 0; end < rows.size() && end - begin < max && bytes < kBatchBytes; ++end) {
     bytes += rows[end].size();
@@ -424,9 +424,9 @@ class QueueWriter {
   // Sends rows without deduplication. After a failure, some may be delivered twice.
   Status send(std::string_view text) const {
     std::vector<std::string> rows = split_rows(text, is_csv_);
-    for (size_t begin = 0; begin < rows.size(); begin += kWritesAtOnce) {
+    for (size_t begin = 0; begin < rows.size(); begin += kWritesInFlightMax) {
       std::vector<std::vector<std::string>> commands;
-      for (size_t row = begin; row < std::min(rows.size(), begin + kWritesAtOnce); ++row) {
+      for (size_t row = begin; row < std::min(rows.size(), begin + kWritesInFlightMax); ++row) {
         commands.push_back({"QUEUE.PRODUCE", queue_, std::move(rows[row])});
       }
       RETURN_IF_ERROR(send_items(
@@ -451,8 +451,8 @@ class QueueWriter {
   static constexpr uint64_t kWriterSlots = 64;
 
   static std::string writer_id_of(uint64_t sequence) {
-    return "stream/" + std::to_string(sequence / kPlacesPerWriter) + "/" +
-           std::to_string(sequence / kPlacesAtOnce % kWriterSlots);
+    return "stream/" + std::to_string(sequence / kSequencesPerWriter) + "/" +
+           std::to_string(sequence / kSequencesPerBlock % kWriterSlots);
   }
 
   // Appends the rows [begin, end). If the queue has no room for all of them, they are sent one by
@@ -461,7 +461,7 @@ class QueueWriter {
                 uint64_t sequence) const {
     const auto from = rows.begin() + static_cast<std::ptrdiff_t>(begin);
     std::vector<std::string> words = {"QUEUE.APPEND", queue_, writer_id_of(sequence),
-                                      std::to_string(sequence % kPlacesPerWriter + 1)};
+                                      std::to_string(sequence % kSequencesPerWriter + 1)};
     words.insert(words.end(), from, rows.begin() + static_cast<std::ptrdiff_t>(end));
     Status status = client_.write(words).wait().status();
     while (is_capacity_error(status.code()) && end - begin == 1) {
@@ -541,9 +541,9 @@ return ARGV[3] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[3])
 )lua";
 
 // Appends rows to a Redis stream exactly once. Each row has a sequence number (its "place"). Each
-// range of kPlacesPerWriter numbers is called a "writer", and each process of the job starts in a
-// range of its own. A separate Redis hash counts the appended rows of each writer. So a resent row
-// is dropped, even if other programs append to the same stream.
+// range of kSequencesPerWriter numbers is called a "writer", and each process of the job starts in
+// a range of its own. A separate Redis hash counts the appended rows of each writer. So a resent
+// row is dropped, even if other programs append to the same stream.
 //
 // No fencing token is needed. A stale process can send only rows of a completed checkpoint, and the
 // process that replaces it sends those rows with the same sequence numbers.
@@ -564,7 +564,7 @@ class RedisStreamWriter {
   Status reserve(uint64_t sequence, std::string_view text) const {
     for (uint64_t left = count_rows(text, false); left > 0;) {
       RETURN_IF_ERROR(send(script_command(kReserveScript, sequence)));
-      const uint64_t rows = std::min(left, kPlacesPerWriter - sequence % kPlacesPerWriter);
+      const uint64_t rows = std::min(left, kSequencesPerWriter - sequence % kSequencesPerWriter);
       sequence += rows;
       left -= rows;
     }
@@ -598,8 +598,8 @@ class RedisStreamWriter {
             "2",
             key_,
             counters_key_,
-            std::to_string(sequence / kPlacesPerWriter),
-            std::to_string(sequence % kPlacesPerWriter)};
+            std::to_string(sequence / kSequencesPerWriter),
+            std::to_string(sequence % kSequencesPerWriter)};
   }
 
   Status send(const std::vector<std::string>& words) const {
@@ -610,14 +610,14 @@ class RedisStreamWriter {
 
   [[nodiscard]] Status lost_counter_error(uint64_t sequence) const {
     const std::string set =
-        "HSET " + counters_key_ + " " + std::to_string(sequence / kPlacesPerWriter);
+        "HSET " + counters_key_ + " " + std::to_string(sequence / kSequencesPerWriter);
     return Status(Code::kPreconditionFailed,
                   "the job cannot tell whether the stream " + key_ +
                       " has the rows of its last checkpoint, because the deduplication counter "
                       "was deleted or evicted. Before you resume the job, run `" +
-                      set + " " + std::to_string(sequence % kPlacesPerWriter) +
-                      "` to write these rows, or `" + set + " " + std::to_string(kPlacesPerWriter) +
-                      "` to skip them");
+                      set + " " + std::to_string(sequence % kSequencesPerWriter) +
+                      "` to write these rows, or `" + set + " " +
+                      std::to_string(kSequencesPerWriter) + "` to skip them");
   }
 
   Client& client_;
@@ -732,9 +732,9 @@ Result<kernel::ExternalFunctions::Values> ClusterTableConnector::look_up(
   const auto client = client_of(keyspace);
   RETURN_IF_ERROR(client);
   std::vector<Pending<std::vector<std::optional<Entry>>>> calls;
-  for (size_t begin = 0; begin < keys.size(); begin += kLookupsAtOnce) {
+  for (size_t begin = 0; begin < keys.size(); begin += kLookupKeysPerRequest) {
     const auto batch_keys =
-        std::span(keys).subspan(begin, std::min(kLookupsAtOnce, keys.size() - begin));
+        std::span(keys).subspan(begin, std::min(kLookupKeysPerRequest, keys.size() - begin));
     calls.push_back((*client)->get_many({batch_keys.begin(), batch_keys.end()}));
   }
   kernel::ExternalFunctions::Values values;

@@ -24,7 +24,7 @@ constexpr Duration kMessageLease = Duration::seconds(3);
 constexpr auto kExtendInterval = std::chrono::seconds(1);
 // After a restart, the source waits this long for the unacknowledged messages of the previous
 // process to be redelivered. The time must be longer than kMessageLease.
-constexpr auto kAllAreBack = std::chrono::seconds(4);
+constexpr auto kRedeliveryTimeout = std::chrono::seconds(4);
 // The longest time that read() waits for a message. It is short so that an idle queue does not
 // block checkpoints.
 constexpr Duration kReceiveWait = Duration::millis(20);
@@ -33,15 +33,15 @@ constexpr Duration kReceiveWait = Duration::millis(20);
 constexpr auto kRetryInterval = std::chrono::milliseconds(100);
 // A new queue reports an error until all of its partitions have been created. The source asks this
 // many times before it gives up.
-constexpr int kTriesWhileCreated = 50;
+constexpr int kNewQueueAttemptsMax = 50;
 // How often the source asks the cluster whether this process still owns the job. Reads of a
 // partitioned queue cannot carry a fencing token, so a replaced process must stop by itself. The
 // interval is well below the one second that the cluster waits before it restarts the job.
-constexpr auto kAskInterval = std::chrono::milliseconds(200);
+constexpr auto kOwnershipCheckInterval = std::chrono::milliseconds(200);
 // How often the source checks for empty partitions. An empty partition holds back the watermark for
 // one to two intervals. The delay is deliberate: a producer's batch reaches the partitions at
 // different times, and the watermark must not overtake the messages that arrive last.
-constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
+constexpr auto kEmptyCheckInterval = std::chrono::milliseconds(500);
 // The limit for unacknowledged messages. A checkpoint lists them all, and must fit into a log entry
 // of 256 KiB.
 constexpr size_t kHeldMessagesMax = 50'000;
@@ -79,7 +79,7 @@ class QueueSource final : public Source {
   Status check_other_readers(size_t own_count) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
-         tries < kTriesWhileCreated && partitions.status().code() == Code::kPreconditionFailed;
+         tries < kNewQueueAttemptsMax && partitions.status().code() == Code::kPreconditionFailed;
          ++tries) {
       std::this_thread::sleep_for(kRetryInterval);
       partitions = queue_.partitions().wait();
@@ -241,7 +241,7 @@ class QueueSource final : public Source {
       // messages that will be redelivered.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
       redelivery_deadline_ =
-          Clock::now() + (expects_redeliveries_ ? kAllAreBack : Clock::duration());
+          Clock::now() + (expects_redeliveries_ ? kRedeliveryTimeout : Clock::duration());
     } else if (!has_read_ && !messages->empty()) {
       // These are the first messages. The queue may not have existed at the last check, so check
       // again whether it is partitioned.
@@ -262,7 +262,7 @@ class QueueSource final : public Source {
       return Status::success();
     }
     RETURN_IF_ERROR(check_assignment(client_, *assignment_));
-    next_job_check_at_ = Clock::now() + kAskInterval;
+    next_job_check_at_ = Clock::now() + kOwnershipCheckInterval;
     return Status::success();
   }
 
@@ -282,7 +282,7 @@ class QueueSource final : public Source {
         }
       }
       latest_at_query_ = *std::max_element(watermarks_.begin(), watermarks_.end());
-      next_query_at_ = Clock::now() + kEmptyInterval;
+      next_query_at_ = Clock::now() + kEmptyCheckInterval;
     }
     if (is_partitioned_ && !partitions_query_ && !table_.event_time.empty() &&
         Clock::now() >= next_query_at_) {

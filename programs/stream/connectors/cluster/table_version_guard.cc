@@ -16,11 +16,11 @@
 namespace quorate::stream {
 namespace {
 
-constexpr const char* kMarksKey = "stream/mark/tables";
+constexpr const char* kVersionMarksKey = "stream/mark/tables";
 constexpr const char* kAcceptedMark = "accept";
 // A mark is a number that identifies the version of a table's contents (see table_version_guard.h).
 // This is the mark of a table that a job has claimed but has not written to yet.
-constexpr const char* kFirstMark = "00000000000000000000";
+constexpr const char* kInitialVersionMark = "00000000000000000000";
 // The maximum number of iterations in claim(). It normally needs two, one to write and one to
 // verify, and more only if other jobs are claiming the same tables concurrently.
 constexpr int kClaimRoundsMax = 8;
@@ -28,7 +28,7 @@ constexpr int kClaimRoundsMax = 8;
 // An atomic compare-and-set on several hash fields. ARGV has triples of field, expected value and
 // new value. If any field has an unexpected value, the script changes nothing and returns 0. It
 // also accepts fields that already have their new value, so it is safe to retry.
-constexpr const char* kMarkScript = R"lua(
+constexpr const char* kCompareAndSetScript = R"lua(
 for i = 1, #ARGV, 3 do
   local value = redis.call('HGET', KEYS[1], ARGV[i]) or ''
   if value ~= ARGV[i + 1] and value ~= ARGV[i + 2] then return 0 end
@@ -105,7 +105,7 @@ Result<std::string> find_key_in(Client& client, const KeyRange& keys) {
         client.scan({.prefix = keys.prefix, .after = after, .keys_only = true}).wait();
     RETURN_IF_ERROR(page);
     for (const auto& item : page->items) {
-      if (item.key != kMarksKey) {
+      if (item.key != kVersionMarksKey) {
         return item.key;
       }
     }
@@ -118,7 +118,7 @@ Result<std::string> find_key_in(Client& client, const KeyRange& keys) {
 // a key that no job creates, and whose hash slot is in the range.
 std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
   for (uint64_t number = 0;; ++number) {
-    std::string key = kMarksKey + std::to_string(number);
+    std::string key = kVersionMarksKey + std::to_string(number);
     if (const int64_t slot = slot_of(key); slot >= first_slot && slot <= last_slot) {
       return key;
     }
@@ -129,7 +129,7 @@ std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
 // owners. Returns the HSET command for that, for use in an error message.
 std::string override_command(const std::string& keyspace, const std::string& field,
                              const std::string& value) {
-  return std::string("`HSET ") + kMarksKey + " " + field + " " + value + "`" +
+  return std::string("`HSET ") + kVersionMarksKey + " " + field + " " + value + "`" +
          (keyspace.empty() ? "" : " in the keyspace " + keyspace);
 }
 
@@ -139,7 +139,7 @@ Status version_error(const std::string& table, const Status& status) {
                                             " have no room: " + status.message() +
                                             ". The job continues when there is room");
   }
-  return status.with_message("table " + table + " needs the key " + kMarksKey + ": " +
+  return status.with_message("table " + table + " needs the key " + kVersionMarksKey + ": " +
                              status.message());
 }
 
@@ -238,8 +238,8 @@ TableVersionGuard::VersionMark& TableVersionGuard::add(const kernel::ConnectorTa
   const VersionMark added{.keyspace = option(table, "keyspace"),
                           .field = field,
                           .table_identity = identity,
-                          .before = kFirstMark,
-                          .after = kFirstMark};
+                          .before = kInitialVersionMark,
+                          .after = kInitialVersionMark};
   VersionMark& version =
       versions_.try_emplace(std::pair(added.keyspace, field), added).first->second;
   version.tables.insert(table.name);
@@ -392,7 +392,7 @@ Result<TableVersionGuard::Changes> TableVersionGuard::plan_claim() {
 // two jobs claim the same tables concurrently, one of them gets all the tables.
 Result<bool> TableVersionGuard::write(const Changes& changes) {
   for (const auto& [keyspace, fields] : changes) {
-    std::vector<std::string> words = {"EVAL", kMarkScript, "1", kMarksKey};
+    std::vector<std::string> words = {"EVAL", kCompareAndSetScript, "1", kVersionMarksKey};
     for (const auto& [field, values] : fields) {
       words.insert(words.end(), {field, values.first, values.second});
     }
@@ -413,7 +413,7 @@ Result<bool> TableVersionGuard::write(const Changes& changes) {
 Result<TableVersionGuard::Fields> TableVersionGuard::read_fields(const VersionMark& version) const {
   const auto client = client_of_(version.keyspace);
   RETURN_IF_ERROR(client);
-  const auto all_fields = (*client)->read({"HGETALL", kMarksKey}).wait();
+  const auto all_fields = (*client)->read({"HGETALL", kVersionMarksKey}).wait();
   if (!all_fields.ok()) {
     return version_error(*version.tables.begin(), all_fields.status());
   }
@@ -525,7 +525,7 @@ Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& version,
   }
   for (const auto& [field, value] : fields) {
     if (value.find(' ') != std::string::npos && value.find('/') == std::string::npos &&
-        first_word(value) != kFirstMark) {
+        first_word(value) != kInitialVersionMark) {
       return std::string("`quorate stream run` has written this table, and may still be running");
     }
   }

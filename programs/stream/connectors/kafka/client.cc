@@ -108,7 +108,7 @@ std::string topic_of(const kernel::ConnectorTable& table) {
 
 Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,
                    std::string_view text) {
-  constexpr rd_kafka_resp_err_t kForGood[] = {
+  constexpr rd_kafka_resp_err_t kPermanentErrors[] = {
       RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
       RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,
       RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED,
@@ -126,7 +126,7 @@ Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t erro
     return std::find(std::begin(errors), std::end(errors), error) != std::end(errors);
   };
   Code code = Code::kUnavailable;
-  if (is_one_of(kForGood)) {
+  if (is_one_of(kPermanentErrors)) {
     code = Code::kInvalidArgument;
   } else if (is_one_of(kUnknown)) {
     code = Code::kTimeout;

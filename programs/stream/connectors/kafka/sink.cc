@@ -77,7 +77,7 @@ class TransactionalProducer {
 namespace {
 
 // The pause between retries while a broker is unavailable.
-constexpr auto kPauseBetweenTries = std::chrono::milliseconds(100);
+constexpr auto kBrokerRetryDelay = std::chrono::milliseconds(100);
 
 // Returns a partition list with a single entry: partition 0 of the topic, at `offset`. The sink
 // uses this consumer group offset to store how many records it has written. It is not a real
@@ -139,7 +139,7 @@ Status TransactionalProducer::put(const RecordBatch& batch) {
     if (status.code() != Code::kUnavailable || is_cancelled_) {
       return status;
     }
-    std::this_thread::sleep_for(kPauseBetweenTries);
+    std::this_thread::sleep_for(kBrokerRetryDelay);
   }
 }
 
@@ -160,7 +160,7 @@ template <class Call>
 Status TransactionalProducer::retry(const Call& call) const {
   ErrorHandle error(call());
   while (error != nullptr && rd_kafka_error_is_retriable(error.get()) != 0 && !is_cancelled_) {
-    std::this_thread::sleep_for(kPauseBetweenTries);
+    std::this_thread::sleep_for(kBrokerRetryDelay);
     error.reset(call());
   }
   if (error != nullptr) {
@@ -423,7 +423,7 @@ class AtLeastOnceSink final : public Sink {
                             const_cast<char*>(value.data()), value.size(), key.data(), key.size(),
                             this) != 0) {
       if (rd_kafka_last_error() == RD_KAFKA_RESP_ERR__QUEUE_FULL) {
-        (void)rd_kafka_poll(producer_.get(), static_cast<int>(kPauseBetweenTries.count()));
+        (void)rd_kafka_poll(producer_.get(), static_cast<int>(kBrokerRetryDelay.count()));
       } else {
         record_error(rd_kafka_last_error());
       }

@@ -26,13 +26,13 @@ using Clock = std::chrono::steady_clock;
 // or an idle topic would delay checkpoints.
 constexpr int kWaitMillis = 20;
 // The timeout for requests that block the job's thread.
-constexpr int kAnswerMillis = 200;
+constexpr int kRequestTimeoutMillis = 200;
 // The timeout of the background request that checks whether a broker is reachable. Its response
 // queues behind a fetch request, which a broker holds for half a second if it has no messages.
-constexpr int kSlowAnswerMillis = 2'000;
+constexpr int kProbeTimeoutMillis = 2'000;
 constexpr auto kDiscoveryInterval = std::chrono::seconds(30);
 constexpr auto kMissingTopicInterval = std::chrono::milliseconds(500);
-constexpr auto kAskInterval = std::chrono::milliseconds(500);
+constexpr auto kBrokerProbeInterval = std::chrono::milliseconds(500);
 constexpr uint32_t kIdleSeconds = 5;
 constexpr int64_t kNever = -1;
 
@@ -142,7 +142,7 @@ class KafkaSource final : public Source {
     RETURN_IF_ERROR(start());
     if (Clock::now() >= next_discovery_at_) {
       // Transient errors are ignored, since discovery runs again later.
-      const Status found = discover_partitions(kAnswerMillis, false);
+      const Status found = discover_partitions(kRequestTimeoutMillis, false);
       if (found.code() == Code::kInvalidArgument) {
         return found;
       }
@@ -409,7 +409,7 @@ class KafkaSource final : public Source {
     // others. A topic with a single partition does not need it.
     const bool is_alone = assignment_.count == 1 && partitions_.size() == 1;
     if (partitions_.empty() || is_alone || probe_result_.valid() ||
-        now < probe_sent_at_ + kAskInterval) {
+        now < probe_sent_at_ + kBrokerProbeInterval) {
       return;
     }
     probe_sent_at_ = now;
@@ -419,7 +419,7 @@ class KafkaSource final : public Source {
     }
     last_probed_partition_ = probed->first;
     probe_result_ = std::async(std::launch::async, [this, id = last_probed_partition_] {
-      return query_offset(id, RD_KAFKA_OFFSET_END, kSlowAnswerMillis).ok();
+      return query_offset(id, RD_KAFKA_OFFSET_END, kProbeTimeoutMillis).ok();
     });
   }
 

@@ -47,7 +47,7 @@ void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table)
 
 namespace {
 
-constexpr const char* kArrival = "_arrival";
+constexpr const char* kArrivalTimeColumn = "_arrival";
 
 // The message metadata that a computed column can use besides the columns of its table.
 const std::vector<ColumnSpec>& message_columns() {
@@ -103,7 +103,7 @@ bool is_arrival(const duckdb::ParsedExpression& expression) {
     return is_arrival(expression.Cast<duckdb::CastExpression>().Child());
   }
   return expression.GetExpressionClass() == duckdb::ExpressionClass::COLUMN_REF &&
-         expression.Cast<duckdb::ColumnRefExpression>().GetColumnName() == kArrival;
+         expression.Cast<duckdb::ColumnRefExpression>().GetColumnName() == kArrivalTimeColumn;
 }
 
 // Records in `table` which columns and which message metadata the expression uses.
@@ -115,7 +115,7 @@ void record_inputs(const duckdb::ParsedExpression& expression, const duckdb::Col
         const auto is_named = [&name](const ColumnSpec& column) { return name == column.name; };
         if (columns.ColumnExists(name)) {
           table.inputs.push_back(columns.GetColumn(name).Name().GetIdentifierName());
-        } else if (name == kArrival) {
+        } else if (name == kArrivalTimeColumn) {
           throw duckdb::BinderException(
               "_arrival must be a column of its own, as in: arrived TIMESTAMP AS (_arrival). "
               "Queries can compute with that column");

@@ -13,8 +13,8 @@ namespace {
 constexpr std::string_view kPlaceholder = "CALL stream_function()";
 // CREATE MATERIALIZED VIEW is rewritten to CREATE TABLE for DuckDB's parser. This text replaces the
 // word MATERIALIZED and has the same length, so error positions stay correct.
-constexpr std::string_view kViewMark = "TABLE/*mv*/ ";
-constexpr const char* kFunctionForm =
+constexpr std::string_view kViewPlaceholder = "TABLE/*mv*/ ";
+constexpr const char* kFunctionSyntaxHint =
     "write CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python AS $$ ... $$";
 
 using Token = std::string_view;
@@ -198,7 +198,7 @@ class FunctionParser {
     if (!condition) {
       const auto position = (rest_.empty() ? last_ : rest_.front()).data() - script_.data();
       throw duckdb::Exception({{"position", std::to_string(position)}},
-                              duckdb::ExceptionType::PARSER, kFunctionForm);
+                              duckdb::ExceptionType::PARSER, kFunctionSyntaxHint);
     }
   }
 
@@ -241,7 +241,7 @@ void mark_materialized_views(std::string& script) {
     if (equals_ignore_case(tokens[i], "create") &&
         equals_ignore_case(tokens[i + 1], "materialized") &&
         equals_ignore_case(tokens[i + 2], "view")) {
-      replace(tokens[i + 1], kViewMark);
+      replace(tokens[i + 1], kViewPlaceholder);
       replace(tokens[i + 2], "    ");
     }
   }
@@ -282,7 +282,7 @@ void mark_temporal_joins(std::string& script) {
 bool is_materialized_view(const duckdb::SQLStatement& statement) {
   return statement.type == duckdb::StatementType::CREATE_STATEMENT &&
          statement.Cast<duckdb::CreateStatement>().info->type == duckdb::CatalogType::TABLE_ENTRY &&
-         statement.query.find(kViewMark) != std::string::npos;
+         statement.query.find(kViewPlaceholder) != std::string::npos;
 }
 
 bool is_placeholder(const duckdb::SQLStatement& statement) {

@@ -52,17 +52,17 @@ struct RowRetention {
 
 struct PlanNode {
   enum class Kind {
-    kSource,     // all columns of a table
-    kMap,        // filter and projection
-    kAggregate,  // aggregation by window; adds two columns, begin and end
-    kExpand,     // copies a row into each sliding window that contains it
-    kUnion,      // UNION ALL of the inputs
-    kTimed,      // drops rows whose timestamp in column times[0] is NULL or infinite
-    kUnique,     // passes rows on; fails if two rows of a window have the same sink key
-    kSession,    // emits the rows of ended sessions, with their start and end
-    kJoin,       // runs `query` over new rows of one input and all rows of the other
-    kLookup,     // joins rows with ordinary tables, which do not change
-    kQuery,      // runs `query` per window; the windows of all inputs have the same size
+    kSource,        // all columns of a table
+    kMap,           // filter and projection
+    kAggregate,     // aggregation by window; adds two columns, begin and end
+    kExpand,        // copies a row into each sliding window that contains it
+    kUnion,         // UNION ALL of the inputs
+    kDropNullTime,  // drops rows whose timestamp in column times[0] is NULL or infinite
+    kUnique,        // passes rows on; fails if two rows of a window have the same sink key
+    kSession,       // emits the rows of ended sessions, with their start and end
+    kJoin,          // runs `query` over new rows of one input and all rows of the other
+    kLookup,        // joins rows with ordinary tables, which do not change
+    kQuery,         // runs `query` per window; the windows of all inputs have the same size
     // The remaining kinds buffer rows and process them in micro-batches
     // (engine/operators/mini_batch.h).
     kLimit,         // the first rows

@@ -433,7 +433,7 @@ Planner::NodeOutput Planner::plan_filter(duckdb::LogicalFilter& op, NodeOutput& 
 
 Planner::NodeOutput Planner::drop_null_times(NodeOutput input, const duckdb::ColumnBinding& time) {
   PlanNode node;
-  node.kind = PlanNode::Kind::kTimed;
+  node.kind = PlanNode::Kind::kDropNullTime;
   node.text = "rows with a time";
   node.inputs = {input.node};
   node.time_columns = {input.add(time, duckdb::LogicalType::TIMESTAMP)};

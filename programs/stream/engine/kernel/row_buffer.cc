@@ -112,7 +112,7 @@ void RowBuffer::clear() {
   removals_.clear();
 }
 
-Status RowBuffer::remove(const Pick& pick, RowBuffer& removed) {
+Status RowBuffer::remove(const RowSelector& pick, RowBuffer& removed) {
   auto rest = std::make_unique<ColumnDataCollection>(*context_, rows_->Types());
   // Snapshots are incremental, so the next one must record the removal of rows that were already
   // saved. These are the indexes of those rows.

@@ -67,8 +67,8 @@ class RowBuffer {
   void clear();
   // remove() moves the rows that `pick` selects into `removed`. `pick` is called for each batch,
   // and must return the indexes of the selected rows in ascending order.
-  using Pick = std::function<std::vector<uint32_t>(const Batch&)>;
-  [[nodiscard]] Status remove(const Pick& pick, RowBuffer& removed);
+  using RowSelector = std::function<std::vector<uint32_t>(const Batch&)>;
+  [[nodiscard]] Status remove(const RowSelector& pick, RowBuffer& removed);
 
   [[nodiscard]] Result<SnapshotSerializer> snapshot(SnapshotScope scope);
   // Adds the rows of these snapshots. The next snapshot includes them as changes.
@@ -114,7 +114,7 @@ class GroupByState {
   // A sliding window is computed by merging its panes (time slices). The merge is split into steps
   // by hash partition only if the average pane has at least this many rows. For smaller panes, the
   // fixed cost per partition would at least double the total time.
-  static constexpr size_t kRowsToDivide = 16'384;
+  static constexpr size_t kSplitMergeRowsMin = 16'384;
 
   // `expected_groups` estimates the number of groups. `is_shared` is true for a time slice that
   // several sliding windows share; if such a slice is large, it is hash-partitioned in advance for

@@ -9,12 +9,12 @@
 namespace quorate::stream::kernel {
 namespace {
 
-constexpr const char* kIsTime = "stream_is_time";              // takes (time)
-constexpr const char* kBegin = "stream_window_begin";          // takes (time, slide)
-constexpr const char* kEnd = "stream_window_end";              // takes (begin, size)
-constexpr const char* kBegins = "stream_window_begins";        // takes (pane, slide, size)
-constexpr const char* kSessionBegin = "stream_session_begin";  // takes (time, gap, key)
-constexpr const char* kSessionEnd = "stream_session_end";      // takes (time, gap, key)
+constexpr const char* kIsTimeFunction = "stream_is_time";              // takes (time)
+constexpr const char* kBegin = "stream_window_begin";                  // takes (time, slide)
+constexpr const char* kEnd = "stream_window_end";                      // takes (begin, size)
+constexpr const char* kWindowBeginsFunction = "stream_window_begins";  // takes (pane, slide, size)
+constexpr const char* kSessionBegin = "stream_session_begin";          // takes (time, gap, key)
+constexpr const char* kSessionEnd = "stream_session_end";              // takes (time, gap, key)
 
 constexpr const char* kNeedsStream =
     "this window needs a stream with an event time of type TIMESTAMP. Apply it before any join, to "
@@ -186,7 +186,7 @@ bool is_window_begin(const duckdb::Expression& expression) {
   bool found = false;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundFunctionExpression>(
       expression, [&found](const duckdb::BoundFunctionExpression& call) {
-        found |= as_call(call, kBegin) || as_call(call, kBegins);
+        found |= as_call(call, kBegin) || as_call(call, kWindowBeginsFunction);
       });
   return found;
 }
@@ -271,7 +271,7 @@ std::optional<TimeColumn> TimeColumnTracker::find(const duckdb::Expression& expr
       return begin;
     }
   }
-  if (const auto* call = as_call(expression, kBegins)) {
+  if (const auto* call = as_call(expression, kWindowBeginsFunction)) {
     auto pane = find(*call->GetChildren()[0]);
     const Time size = constant_length(*call->GetChildren()[2]);
     if (pane && size % pane->slide != 0) {
@@ -459,7 +459,7 @@ std::optional<ShiftedColumn> as_shifted_column(const duckdb::Expression& express
 }
 
 const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition) {
-  const auto* const call = as_call(condition, kIsTime);
+  const auto* const call = as_call(condition, kIsTimeFunction);
   if (call && call->GetChildren()[0]->GetReturnType() == LogicalType::TIMESTAMP) {
     return as_column(*call->GetChildren()[0]);
   }
@@ -511,13 +511,13 @@ void add_window_functions(duckdb::Connection& connection) {
   };
   add(kBegin, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
       window_begin);
-  add(kIsTime, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_finite_time);
+  add(kIsTimeFunction, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_finite_time);
   // These overloads accept any other type and fail with kNeedsStream, which is a more helpful
   // message than DuckDB's "no such function".
-  add(kIsTime, {LogicalType::ANY}, LogicalType::BOOLEAN, throw_stream_only);
+  add(kIsTimeFunction, {LogicalType::ANY}, LogicalType::BOOLEAN, throw_stream_only);
   add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, throw_stream_only);
   add(kEnd, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, window_end);
-  add(kBegins, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::INTERVAL},
+  add(kWindowBeginsFunction, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::INTERVAL},
       LogicalType::LIST(LogicalType::TIMESTAMP), window_begins);
   for (const char* name : {kSessionBegin, kSessionEnd}) {
     add(name, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::ANY},

@@ -156,7 +156,7 @@ void AggregateOperator::begin_closing(Time begin) {
   }
   const size_t steps = rows / kernel::GroupByState::kRowsPerStep + 1;
   // A small window is merged in a single step, without another thread.
-  if (rows < panes.size() * kernel::GroupByState::kRowsToDivide || steps == 1) {
+  if (rows < panes.size() * kernel::GroupByState::kSplitMergeRowsMin || steps == 1) {
     return;
   }
   closing_->partitions_per_step = std::max<size_t>(kernel::GroupByState::kParts / steps, 1);
@@ -227,7 +227,7 @@ Status AggregateOperator::close_before_change(Time pane) {
     return Status::success();
   }
   RETURN_IF_ERROR(close_now());
-  return emit_watermark(now());
+  return emit_watermark(current_watermark());
 }
 
 Status AggregateOperator::finish(kernel::GroupByState& groups, Time begin) {
@@ -238,7 +238,7 @@ Status AggregateOperator::finish(kernel::GroupByState& groups, Time begin) {
   return emit_window_end(window_.is_timed() ? begin + window_.size : kernel::kEndOfTime);
 }
 
-Status AggregateOperator::export_rows(size_t, const ShowRows& visit) {
+Status AggregateOperator::export_rows(size_t, const ExportRowsCallback& visit) {
   RETURN_IF_ERROR(finish_partitioning());
   for (auto& [begin, groups] : panes_) {
     RETURN_IF_ERROR(groups.finish([&, pane = begin](Batch& rows) {
@@ -261,7 +261,7 @@ size_t AggregateOperator::bytes() const {
 Result<SavedState> AggregateOperator::save(SnapshotScope scope) {
   if (merging_) {
     RETURN_IF_ERROR(finish_merging());
-    RETURN_IF_ERROR(emit_watermark(now()));
+    RETURN_IF_ERROR(emit_watermark(current_watermark()));
   }
   RETURN_IF_ERROR(finish_partitioning());
   SavedState state;

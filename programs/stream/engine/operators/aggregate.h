@@ -46,7 +46,7 @@ class AggregateOperator final : public Operator {
     if (!window_.is_per_watermark) {
       return Status::success();
     }
-    return on_watermark(now());
+    return on_watermark(current_watermark());
   }
   [[nodiscard]] bool has_pending_output() const override { return closing_ || merging_; }
   [[nodiscard]] bool delays_checkpoint() const override { return merging_ || is_partitioning(); }
@@ -54,7 +54,7 @@ class AggregateOperator final : public Operator {
   [[nodiscard]] Status restore(const RestoredState& state) override;
   [[nodiscard]] Result<std::string> compact_snapshots(
       const SavedState::Key& section, const kernel::SnapshotChain& chain) const override;
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
   [[nodiscard]] size_t bytes() const override;
   void clear() override {
     Operator::clear();

@@ -103,7 +103,7 @@ std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time granu
     case kernel::PlanNode::Kind::kUnion:
       return std::make_unique<PassThroughOperator>(node.inputs.size());
     case kernel::PlanNode::Kind::kMap: return std::make_unique<MapOperator>(node.map);
-    case kernel::PlanNode::Kind::kTimed: return std::make_unique<NullTimestampFilter>(node);
+    case kernel::PlanNode::Kind::kDropNullTime: return std::make_unique<NullTimestampFilter>(node);
     case kernel::PlanNode::Kind::kUnique: return std::make_unique<DeduplicateOperator>(node);
     case kernel::PlanNode::Kind::kExpand:
       return std::make_unique<WindowExpandOperator>(node.windows.front(), node.time_columns);

@@ -64,7 +64,7 @@ class OperatorGraph {
   // Exports operator state: passes to `visit` the rows that the operator of plan node `node` stores
   // for its input number `input`.
   [[nodiscard]] Status export_rows(size_t node, size_t input,
-                                   const Operator::ShowRows& visit) const {
+                                   const Operator::ExportRowsCallback& visit) const {
     return operators_[node]->export_rows(input, visit);
   }
   // Returns the full state, and clears all operators.

@@ -12,7 +12,7 @@ namespace {
 // The join buffers new rows and runs a DuckDB query over them from time to time. This is the pause
 // between two runs, as a multiple of the last run's duration. Joining thus takes about a quarter of
 // the job's time.
-constexpr int kRestPerJoin = 3;
+constexpr int kJoinPauseFactor = 3;
 // The join buffers new rows between its runs. It runs early once their number reaches both this
 // limit and the number of stored rows. Without this rule, a backlog would make the pauses grow: a
 // longer pause means more buffered rows, a longer run, and so an even longer pause.
@@ -40,7 +40,7 @@ Status JoinOperator::push(size_t input, Batch& batch) {
   std::vector<uint32_t> rows;
   const std::vector<Time> times = batch.times(windows_[input].column);
   for (uint32_t row = 0; row < times.size(); ++row) {
-    if (times[row] >= now() || times[row] == kernel::kBeginOfTime) {
+    if (times[row] >= current_watermark() || times[row] == kernel::kBeginOfTime) {
       rows.push_back(row);
     }
   }
@@ -71,7 +71,7 @@ Status JoinOperator::flush_deferred() {
 Status JoinOperator::join() {
   const auto begin = Clock::now();
   rows_since_run_ = 0;
-  joined_until_ = now();
+  joined_until_ = current_watermark();
   if (node_.buffers_left) {
     RETURN_IF_ERROR(join_behind_watermark());
   } else {
@@ -79,7 +79,7 @@ Status JoinOperator::join() {
   }
   RETURN_IF_ERROR(evict_expired());
   const auto end = Clock::now();
-  next_ = end + kRestPerJoin * (end - begin);
+  next_ = end + kJoinPauseFactor * (end - begin);
   return Status::success();
 }
 
@@ -109,7 +109,8 @@ Status JoinOperator::join_behind_watermark() {
   RETURN_IF_ERROR(append(pending_[1], stored_[1]));
   pending_[1].clear();
   std::vector<kernel::RowBuffer> ready = query_->make_inputs();
-  RETURN_IF_ERROR(move_rows_before(minus_delay(now(), node_.delay), 0, pending_[0], ready[0]));
+  RETURN_IF_ERROR(
+      move_rows_before(minus_delay(current_watermark(), node_.delay), 0, pending_[0], ready[0]));
   if (!node_.versions_query || ready[0].count() == 0) {
     return run(ready[0], stored_[1]);
   }
@@ -151,13 +152,14 @@ Status JoinOperator::move_rows_before(Time time, size_t side, kernel::RowBuffer&
 Status JoinOperator::evict_expired() {
   for (size_t side = 0; side < stored_.size(); ++side) {
     const Time retention = windows_[side].size;
-    if (retention == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime ||
+    if (retention == 0 || current_watermark() == kernel::kBeginOfTime ||
+        current_watermark() == kernel::kEndOfTime ||
         (evicted_until_[side] != kernel::kBeginOfTime &&
-         now() - retention < evicted_until_[side] + retention / 4)) {
+         current_watermark() - retention < evicted_until_[side] + retention / 4)) {
       continue;
     }
     std::vector<kernel::RowBuffer> old = query_->make_inputs();
-    evicted_until_[side] = now() - retention;
+    evicted_until_[side] = current_watermark() - retention;
     if (side == 1 && node_.versions_query) {
       // In a temporal join, a version of a right row stays valid until the next version. So keep
       // each key's newest expired version. Store it before the unexpired versions, to preserve time
@@ -251,7 +253,7 @@ Status LookupOperator::on_watermark(Time time) {
 
 Status LookupOperator::flush_deferred() {
   RETURN_IF_ERROR(run());
-  output_watermark_ = now();
+  output_watermark_ = current_watermark();
   return emit_watermark(output_watermark_);
 }
 
@@ -273,7 +275,7 @@ Status LookupOperator::run() {
   RETURN_IF_ERROR(query_->run({&rows_.front()}, [this](Batch& rows) { return emit(rows); }));
   rows_.front().clear();
   const auto end = std::chrono::steady_clock::now();
-  next_ = end + kRestPerJoin * (end - begin);
+  next_ = end + kJoinPauseFactor * (end - begin);
   return Status::success();
 }
 

@@ -34,7 +34,7 @@ class JoinOperator final : public Operator {
   // Buffered rows are normally joined when the watermark advances. If the inputs have no watermark,
   // this periodic call joins the rows, which would otherwise wait until the source becomes idle.
   [[nodiscard]] Status update() override {
-    if (now() != kernel::kBeginOfTime) {
+    if (current_watermark() != kernel::kBeginOfTime) {
       return Status::success();
     }
     return flush_deferred();
@@ -46,7 +46,7 @@ class JoinOperator final : public Operator {
       const SavedState::Key& section, const kernel::SnapshotChain& chain) const override {
     return compact_row_snapshots(*query_, section.second, chain);
   }
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override {
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override {
     return stored_[input].for_each(visit);
   }
   void clear() override {

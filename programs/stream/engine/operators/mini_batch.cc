@@ -8,7 +8,7 @@ namespace {
 
 // After a round (micro-batch), the operator pauses for this many times as long as the round took.
 // During the pause, rows are buffered for the next round, even if the watermark advances.
-constexpr int kRestPerRound = 3;
+constexpr int kRoundPauseFactor = 3;
 // A round (micro-batch) starts early, during the pause, once this many rows are buffered and also
 // as many as the last round read. Without this limit, rounds would keep growing during a backlog: a
 // longer round causes a longer pause, which buffers more rows.
@@ -57,8 +57,8 @@ void MiniBatchOperator::buffer_row(size_t input, uint64_t hash, std::string_view
                                    std::string_view row) {
   record_.clear();
   Writer(record_).varint(prefix.size() + row.size());
-  pending_[input].append(hash, record_.append(prefix).append(row), now());
-  ++rows_since_round_;
+  pending_[input].append(hash, record_.append(prefix).append(row), current_watermark());
+  ++buffered_rows_;
 }
 
 MiniBatchOperator::KeyDelta MiniBatchOperator::split_changes(std::string_view records) {
@@ -71,9 +71,9 @@ MiniBatchOperator::KeyDelta MiniBatchOperator::split_changes(std::string_view re
 
 Status MiniBatchOperator::apply(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& store,
                                 bool is_lazy) {
-  store.append(hash, changes.added, now());
-  const bool has_all = is_lazy ? store.remove_lazily(hash, changes.removed, now())
-                               : store.remove(hash, changes.removed, now());
+  store.append(hash, changes.added, current_watermark());
+  const bool has_all = is_lazy ? store.remove_lazily(hash, changes.removed, current_watermark())
+                               : store.remove(hash, changes.removed, current_watermark());
   if (!has_all) {
     return Status(Code::kInvalidArgument,
                   "cannot find the row to update: this query uses a function or a non-streaming "
@@ -83,15 +83,16 @@ Status MiniBatchOperator::apply(const KeyDelta& changes, uint64_t hash, KeyedRec
 }
 
 std::vector<uint64_t> MiniBatchOperator::expired_keys(size_t store_index, Time ttl) {
-  if (ttl == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime) {
+  if (ttl == 0 || current_watermark() == kernel::kBeginOfTime ||
+      current_watermark() == kernel::kEndOfTime) {
     return {};
   }
-  const auto [last_sweep, is_first] = last_sweep_.try_emplace(store_index, now());
-  if (!is_first && now() - last_sweep->second <= ttl / kSweepsPerTtl) {
+  const auto [last_sweep, is_first] = last_sweep_.try_emplace(store_index, current_watermark());
+  if (!is_first && current_watermark() - last_sweep->second <= ttl / kSweepsPerTtl) {
     return {};
   }
-  last_sweep->second = now();
-  return stored_[store_index].idle_since(now() - ttl, now());
+  last_sweep->second = current_watermark();
+  return stored_[store_index].idle_since(current_watermark() - ttl, current_watermark());
 }
 
 Status MiniBatchOperator::run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit) {
@@ -122,36 +123,36 @@ Status MiniBatchOperator::emit_rows(const RowDelta& difference) {
 }
 
 bool MiniBatchOperator::is_full() const {
-  return rows_since_round_ >= std::max(kRoundRowsMax, rows_last_round_);
+  return buffered_rows_ >= std::max(kRoundRowsMax, rows_last_round_);
 }
 
 Status MiniBatchOperator::on_watermark(Time time) {
   const bool is_due = pending_.front().empty() || is_full() || Clock::now() >= next_;
   if (time == kernel::kEndOfTime || (!node_.is_updating && is_due)) {
-    return run_round();
+    return run_mini_batch();
   }
   return Status::success();
 }
 
 Status MiniBatchOperator::update() {
-  if (now() == kernel::kEndOfTime) {
+  if (current_watermark() == kernel::kEndOfTime) {
     return Status::success();
   }
-  RETURN_IF_ERROR(run_round());
+  RETURN_IF_ERROR(run_mini_batch());
   return emit_watermark(output_watermark());
 }
 
-Status MiniBatchOperator::run_round() {
+Status MiniBatchOperator::run_mini_batch() {
   const auto begin = Clock::now();
-  if (rows_since_round_ > 0) {
+  if (buffered_rows_ > 0) {
     rows_last_round_ = 0;
   }
   RETURN_IF_ERROR(process_round());
-  rows_since_round_ = 0;
+  buffered_rows_ = 0;
   is_first_round_ = false;
-  output_watermark_ = now();
+  output_watermark_ = current_watermark();
   const auto end = Clock::now();
-  next_ = end + kRestPerRound * (end - begin);
+  next_ = end + kRoundPauseFactor * (end - begin);
   return Status::success();
 }
 
@@ -204,7 +205,7 @@ void MiniBatchOperator::clear() {
   Operator::clear();
   pending_.assign(pending_.size(), {});
   stored_.assign(stored_.size(), {});
-  rows_since_round_ = 0;
+  buffered_rows_ = 0;
 }
 
 }  // namespace quorate::stream

@@ -107,7 +107,7 @@ class MiniBatchOperator : public Operator {
   const kernel::PlanNode& node_;
   std::vector<KeyedRecordStore> pending_;  // for each input, the rows buffered for the next round
   std::vector<KeyedRecordStore> stored_;
-  size_t rows_since_round_ = 0;  // rows since the last round
+  size_t buffered_rows_ = 0;  // rows since the last round
   // The number of rows, stored and new, that the last round passed to the query.
   size_t rows_last_round_ = 0;
   bool is_first_round_ = true;                    // no round has run in this process yet
@@ -118,9 +118,9 @@ class MiniBatchOperator : public Operator {
 
   [[nodiscard]] Status on_watermark(Time time) override;
   [[nodiscard]] Time output_watermark() const override {
-    return node_.is_updating ? now() : output_watermark_;
+    return node_.is_updating ? current_watermark() : output_watermark_;
   }
-  [[nodiscard]] Status run_round();
+  [[nodiscard]] Status run_mini_batch();
 
   Clock::time_point next_;
   // For each table of stored rows in stored_, the event time of the last scan for expired keys.

@@ -44,7 +44,7 @@ void HotKeyCounter::add(const HotKeyCounter& other) {
 }
 
 HotKeyCounter::HotKey HotKeyCounter::hottest() const {
-  if (total_ < kRowsLeast) {
+  if (total_ < kSampledRowsMin) {
     return {};
   }
   const auto hottest = std::max_element(

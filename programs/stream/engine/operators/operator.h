@@ -39,7 +39,7 @@ class HotKeyCounter {
  private:
   // Only the first kKeysMax distinct keys are counted. A hot key is almost certainly among them.
   static constexpr size_t kKeysMax = 1'000;
-  static constexpr uint64_t kRowsLeast = 50;
+  static constexpr uint64_t kSampledRowsMin = 50;
   std::map<std::string, uint64_t> rows_;
   uint64_t total_ = 0;
 };
@@ -161,8 +161,10 @@ class Operator {
   // export_rows() exports the state that the operator holds for one input, by passing it to the
   // callback as readable rows. For GROUP BY, each row has the current aggregate values of one
   // group.
-  using ShowRows = std::function<Status(Batch&)>;
-  [[nodiscard]] virtual Status export_rows(size_t, const ShowRows&) { return Status::success(); }
+  using ExportRowsCallback = std::function<Status(Batch&)>;
+  [[nodiscard]] virtual Status export_rows(size_t, const ExportRowsCallback&) {
+    return Status::success();
+  }
   // Drops the state, but keeps the watermarks. In a parallel job, a reader thread calls this after
   // it has saved its partial state for the main job to merge.
   virtual void clear() { late_rows_ = null_time_rows_ = 0; }
@@ -201,7 +203,7 @@ class Operator {
   [[nodiscard]] Status emit_watermark(Time time);
   [[nodiscard]] Status emit_window_end(Time end);
   [[nodiscard]] Status emit(Batch& batch);
-  [[nodiscard]] Time now() const { return now_; }
+  [[nodiscard]] Time current_watermark() const { return now_; }
 
   uint64_t late_rows_ = 0;
   uint64_t null_time_rows_ = 0;

@@ -23,7 +23,7 @@ Status OverOperator::push(size_t, Batch& batch) {
   return codec.encode(batch, [&](size_t row, std::string_view bytes) {
     if (times[row] == kernel::kBeginOfTime) {
       ++null_time_rows_;
-    } else if (times[row] + node_.delay < now()) {
+    } else if (times[row] + node_.delay < current_watermark()) {
       ++late_rows_;
     } else {
       std::string time;
@@ -36,7 +36,7 @@ Status OverOperator::push(size_t, Batch& batch) {
 Status OverOperator::process_round() {
   std::vector<std::pair<uint64_t, std::string>> ready;
   for (const auto& [hash, rows] :
-       now() > output_watermark_ ? pending_[0].drain() : KeyedRecordStore::List()) {
+       current_watermark() > output_watermark_ ? pending_[0].drain() : KeyedRecordStore::List()) {
     if (std::string records = take_ready(hash, rows.records); !records.empty()) {
       ready.emplace_back(hash, std::move(records));
     }
@@ -64,20 +64,21 @@ Status OverOperator::process_round() {
   const kernel::RowRetention& retention = node_.retention;
   for (const auto& [hash, records] : ready) {
     if (retention.keeps_all) {
-      stored_[0].append(hash, records, now());
+      stored_[0].append(hash, records, current_watermark());
     } else {
-      stored_[0].replace(hash, rows_to_retain(std::string(stored_[0].find(hash)) + records), now());
+      stored_[0].replace(hash, rows_to_retain(std::string(stored_[0].find(hash)) + records),
+                         current_watermark());
     }
   }
   const bool is_time_based = !retention.keeps_all && retention.first == 0 && retention.last == 0;
   const Time ttl = node_.ttls[0] == 0 ? 0 : std::max(node_.ttls[0], retention.length);
   for (const uint64_t hash : expired_keys(0, is_time_based ? retention.length : ttl)) {
-    stored_[0].replace(hash, {}, now());
+    stored_[0].replace(hash, {}, current_watermark());
   }
   return Status::success();
 }
 
-Status OverOperator::export_rows(size_t, const ShowRows& visit) {
+Status OverOperator::export_rows(size_t, const ExportRowsCallback& visit) {
   Rows rows;
   for (const KeyedRecordStore* const partitions : {&stored_[0], &pending_[0]}) {
     for (const auto& [hash, partition] : partitions->all()) {
@@ -91,13 +92,13 @@ std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
   Rows ready;
   std::string not_ready;
   for_each_record(records, [&](std::string_view record) {
-    if (time_of_record(record) < now()) {
+    if (time_of_record(record) < current_watermark()) {
       ready.push_back(record);
     } else {
       Writer(not_ready).bytes(record);
     }
   });
-  pending_[0].append(hash, not_ready, now());
+  pending_[0].append(hash, not_ready, current_watermark());
   std::stable_sort(ready.begin(), ready.end(), [](std::string_view left, std::string_view other) {
     return time_of_record(left) < time_of_record(other);
   });
@@ -125,7 +126,7 @@ std::string OverOperator::rows_to_retain(std::string_view records) const {
   std::string kept;
   for (const std::string_view record : rows) {
     const Time time = time_of_record(record);
-    if (time <= head_end || time >= tail_begin || time >= now() - retention.length) {
+    if (time <= head_end || time >= tail_begin || time >= current_watermark() - retention.length) {
       Writer(kept).bytes(record);
     }
   }
@@ -133,7 +134,7 @@ std::string OverOperator::rows_to_retain(std::string_view records) const {
 }
 
 Status LimitOperator::push(size_t, Batch& batch) {
-  if (rows_seen_ + rows_since_round_ >= node_.offset + node_.limit) {
+  if (rows_seen_ + buffered_rows_ >= node_.offset + node_.limit) {
     return Status::success();
   }
   return node_.result.encode(batch,

@@ -16,7 +16,7 @@ class OverOperator final : public MiniBatchOperator {
  public:
   explicit OverOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
 
  private:
   [[nodiscard]] Status process_round() override;

@@ -21,7 +21,8 @@ Status WindowQueryOperator::push(size_t input, Batch& batch) {
     const Time begin = time - window.offset;
     if (time == kernel::kBeginOfTime) {
       null_time_rows_ += rows.rows();
-    } else if (now() != kernel::kBeginOfTime && begin <= now() - window.size) {
+    } else if (current_watermark() != kernel::kBeginOfTime &&
+               begin <= current_watermark() - window.size) {
       late_rows_ += rows.rows();
     } else if (result.ok()) {
       result = rows_of(begin)[input].push(rows);

@@ -24,7 +24,7 @@ class WindowQueryOperator final : public Operator {
     if (!windows_.front().is_per_watermark) {
       return Status::success();
     }
-    return on_watermark(now());
+    return on_watermark(current_watermark());
   }
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
@@ -32,7 +32,7 @@ class WindowQueryOperator final : public Operator {
       const SavedState::Key& section, const kernel::SnapshotChain& chain) const override {
     return compact_row_snapshots(*query_, section.second, chain);
   }
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override {
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override {
     for (const auto& [begin, inputs] : open_) {
       RETURN_IF_ERROR(inputs[input].for_each(visit));
     }

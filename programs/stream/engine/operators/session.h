@@ -38,7 +38,7 @@ class SessionOperator final : public Operator {
       const SavedState::Key& section, const kernel::SnapshotChain& chain) const override {
     return compact_row_snapshots(*query_, section.second, chain);
   }
-  [[nodiscard]] Status export_rows(size_t, const ShowRows& visit) override {
+  [[nodiscard]] Status export_rows(size_t, const ExportRowsCallback& visit) override {
     return rows_.front().for_each(visit);
   }
   [[nodiscard]] size_t bytes() const override { return bytes_of(rows_); }

@@ -13,22 +13,22 @@ namespace quorate::stream {
 namespace {
 
 // Indexes into stored_, the stored state of a RunningTotalsOperator. stored_[kGroups] has two
-// records per group: the last result (prefix kResultMark) and the aggregate state (prefix
-// kStateMark).
+// records per group: the last result (prefix kResultRecordTag) and the aggregate state (prefix
+// kStateRecordTag).
 constexpr size_t kGroups = 0;
 // stored_[kValues] has the values that DISTINCT aggregates have seen. Each record consists of the
 // hash of the group, the index of the function, and the group's key with the value.
 constexpr size_t kValues = 1;
-constexpr char kResultMark = 'r';
-constexpr char kStateMark = 's';
-constexpr SavedState::Key kFreshGroups = {2, 0};
+constexpr char kResultRecordTag = 'r';
+constexpr char kStateRecordTag = 's';
+constexpr SavedState::Key kDeltaSection = {2, 0};
 // A round (micro-batch) starts early once this many groups have new rows. This keeps the hash table
 // of these groups from growing much larger than the CPU caches.
-constexpr size_t kFreshGroupsMax = 262'144;
+constexpr size_t kDeltaGroupsMax = 262'144;
 // A group's sums can be updated incrementally, with one query over the added rows and one over the
 // removed rows. That is done only if the group's stored rows have at least this size. For a smaller
 // group, a single query over all its rows is faster.
-constexpr size_t kAdjustedBytesMin = 65'536;
+constexpr size_t kIncrementalBytesMin = 65'536;
 
 void append_tagged(char tag, std::string_view bytes, std::string& records) {
   Writer(records).varint(1 + bytes.size());
@@ -59,7 +59,7 @@ std::string_view row_after_key(std::string_view record) {
 }
 
 Status export_records(const KeyedRecordStore& store, const kernel::RowCodec& codec,
-                      const Operator::ShowRows& visit) {
+                      const Operator::ExportRowsCallback& visit) {
   std::vector<std::string_view> rows;
   for (const auto& [hash, partition] : store.all()) {
     list_records(partition.records, rows);
@@ -75,14 +75,14 @@ Status RunningTotalsOperator::push(size_t, Batch& batch) {
       record_key(std::move(key));
     }
   });
-  rows_since_round_ += batch.rows();
+  buffered_rows_ += batch.rows();
   return delta_.push(batch);
 }
 
-bool RunningTotalsOperator::is_full() const { return delta_.group_count() >= kFreshGroupsMax; }
+bool RunningTotalsOperator::is_full() const { return delta_.group_count() >= kDeltaGroupsMax; }
 
 Status RunningTotalsOperator::process_round() {
-  if (rows_since_round_ > 0 || (node_.is_global && stored_[kGroups].empty())) {
+  if (buffered_rows_ > 0 || (node_.is_global && stored_[kGroups].empty())) {
     Status status;
     kernel::GroupByState delta =
         std::exchange(delta_, kernel::GroupByState(node_.aggregation, delta_.group_count()));
@@ -113,7 +113,7 @@ std::vector<uint32_t> RunningTotalsOperator::new_distinct_rows(size_t function, 
         if (!has_record(stored_[kValues].find(hashes[row]), prefix, key)) {
           std::string record;
           Writer(record).bytes(prefix.append(key));
-          stored_[kValues].append(hashes[row], record, now());
+          stored_[kValues].append(hashes[row], record, current_watermark());
           rows.push_back(static_cast<uint32_t>(row));
         }
       });
@@ -137,18 +137,18 @@ Status RunningTotalsOperator::add(Batch& states) {
       group.hash = hash;
       group.before = stored_[kGroups].find(hash);
       group.after.clear();
-      list_tagged(kStateMark, group.before, old_rows);
+      list_tagged(kStateRecordTag, group.before, old_rows);
     }
   }
   const std::span groups(groups_.data(), count);
   const auto note = [&](char tag, Batch& rows) {
     const std::vector<uint64_t> hashes = kernel::hash_leading_columns(rows, node_.keys.size());
     std::vector<uint32_t> changed;
-    Status status = node_.codecs[tag == kResultMark ? 0 : 1].encode(
+    Status status = node_.codecs[tag == kResultRecordTag ? 0 : 1].encode(
         rows, [&](size_t row, std::string_view bytes) {
           GroupBucket& group = groups[index.find(hashes[row])];
           append_tagged(tag, bytes, group.after);
-          if (tag == kResultMark && !has_record(group.before, {&tag, 1}, bytes)) {
+          if (tag == kResultRecordTag && !has_record(group.before, {&tag, 1}, bytes)) {
             changed.push_back(static_cast<uint32_t>(row));
           }
         });
@@ -163,21 +163,21 @@ Status RunningTotalsOperator::add(Batch& states) {
     return visit(states);
   };
   RETURN_IF_ERROR(kernel::merge_states(
-      *node_.aggregation, produce_states, [&](Batch& rows) { return note(kResultMark, rows); },
-      [&](Batch& rows) { return note(kStateMark, rows); }));
+      *node_.aggregation, produce_states, [&](Batch& rows) { return note(kResultRecordTag, rows); },
+      [&](Batch& rows) { return note(kStateRecordTag, rows); }));
   // Retract the previous results of the changed groups. With upserts that is unnecessary, because
   // the new result overwrites the row with the same key.
   old_rows.clear();
   for (const GroupBucket& group : groups.first(node_.emits_upserts ? 0 : count)) {
     for_each_record(group.before, [&](std::string_view record) {
-      if (record.starts_with(kResultMark) && !has_record(group.after, "", record)) {
+      if (record.starts_with(kResultRecordTag) && !has_record(group.after, "", record)) {
         old_rows.push_back(record.substr(1));
       }
     });
   }
   RETURN_IF_ERROR(emit_rows(node_.codecs[0], old_rows, true));
   for (const GroupBucket& group : groups) {
-    stored_[kGroups].replace(group.hash, group.after, now());
+    stored_[kGroups].replace(group.hash, group.after, current_watermark());
   }
   return Status::success();
 }
@@ -189,11 +189,11 @@ Status RunningTotalsOperator::expire() {
   }
   Rows results;
   for (const uint64_t hash : hashes) {
-    list_tagged(kResultMark, stored_[kGroups].find(hash), results);
+    list_tagged(kResultRecordTag, stored_[kGroups].find(hash), results);
   }
   RETURN_IF_ERROR(emit_rows(node_.codecs[0], results, true));
   for (const uint64_t hash : hashes) {
-    stored_[kGroups].replace(hash, {}, now());
+    stored_[kGroups].replace(hash, {}, current_watermark());
   }
   // Also drop the DISTINCT values of the expired groups.
   std::vector<std::pair<uint64_t, std::string>> orphans;
@@ -212,23 +212,23 @@ Status RunningTotalsOperator::expire() {
 
 Result<SavedState> RunningTotalsOperator::save(SnapshotScope scope) {
   auto state = MiniBatchOperator::save(scope);
-  if (state.ok() && rows_since_round_ > 0) {
-    state->sections[kFreshGroups] = delta_.snapshot(scope);
+  if (state.ok() && buffered_rows_ > 0) {
+    state->sections[kDeltaSection] = delta_.snapshot(scope);
   }
   return state;
 }
 
 Status RunningTotalsOperator::restore(const RestoredState& state) {
-  if (const auto fresh = state.sections.find(kFreshGroups); fresh != state.sections.end()) {
+  if (const auto fresh = state.sections.find(kDeltaSection); fresh != state.sections.end()) {
     RETURN_IF_ERROR(delta_.import(fresh->second));
-    ++rows_since_round_;
+    ++buffered_rows_;
   }
   return MiniBatchOperator::restore(state);
 }
 
 Result<std::string> RunningTotalsOperator::compact_snapshots(
     const SavedState::Key& section, const kernel::SnapshotChain& chain) const {
-  if (section != kFreshGroups) {
+  if (section != kDeltaSection) {
     return MiniBatchOperator::compact_snapshots(section, chain);
   }
   kernel::GroupByState groups(node_.aggregation);
@@ -236,10 +236,10 @@ Result<std::string> RunningTotalsOperator::compact_snapshots(
   return groups.snapshot(SnapshotScope::kAll)();
 }
 
-Status RunningTotalsOperator::export_rows(size_t, const ShowRows& visit) {
+Status RunningTotalsOperator::export_rows(size_t, const ExportRowsCallback& visit) {
   Rows results;
   for (const auto& [hash, partition] : stored_[kGroups].all()) {
-    list_tagged(kResultMark, partition.records, results);
+    list_tagged(kResultRecordTag, partition.records, results);
   }
   return node_.codecs[0].decode(results, visit);
 }
@@ -277,7 +277,7 @@ Status KeyRecomputeOperator::process_round() {
       RETURN_IF_ERROR(apply(changes, hash, stored_[input]));
       for (size_t other = 0; other < pending_.size(); ++other) {
         // Restart the key's TTL in every input, so that all rows with this key expire together.
-        stored_[other].append(hash, {}, now());
+        stored_[other].append(hash, {}, current_watermark());
       }
     }
   }
@@ -293,7 +293,7 @@ Status KeyRecomputeOperator::process_round() {
       } else {
         hashes.push_back(hash);
       }
-      stored_[input].replace(hash, {}, now());
+      stored_[input].replace(hash, {}, current_watermark());
     }
   }
   RETURN_IF_ERROR(emit_rows(removed));
@@ -324,13 +324,13 @@ Status KeyRecomputeOperator::recompute(const std::vector<uint64_t>& hashes,
     difference.add(row, 1);
   }));
   for (const auto& [hash, records] : results) {
-    stored_.back().replace(hash, records, now());
+    stored_.back().replace(hash, records, current_watermark());
   }
   return emit_rows(difference);
 }
 
 Status KeyRecomputeOperator::for_each_result(const std::vector<Rows>& inputs,
-                                             const EachResult& visit) {
+                                             const ResultRowVisitor& visit) {
   return run(inputs, [&](Batch& rows) {
     std::vector<uint64_t> keys;
     if (node_.result_key) {
@@ -352,7 +352,7 @@ bool KeyRecomputeOperator::should_adjust_sums(uint64_t hash, const KeyDelta& cha
     return false;
   }
   const size_t bytes = stored_[0].find(hash).size();
-  return bytes >= kAdjustedBytesMin &&
+  return bytes >= kIncrementalBytesMin &&
          stored_[0].tombstone_bytes(hash) + changes.removed.size() < bytes / 3;
 }
 
@@ -388,7 +388,7 @@ Status KeyRecomputeOperator::adjust_groups(const std::map<uint64_t, KeyDelta>& g
     output.add(*row, 1);
     std::string record;
     Writer(record).bytes(*row);
-    stored_.back().replace(hash, record, now());
+    stored_.back().replace(hash, record, current_watermark());
   }
   if (groups.empty()) {
     return Status::success();
@@ -396,7 +396,7 @@ Status KeyRecomputeOperator::adjust_groups(const std::map<uint64_t, KeyDelta>& g
   return emit_rows(output);
 }
 
-Status KeyRecomputeOperator::export_rows(size_t input, const ShowRows& visit) {
+Status KeyRecomputeOperator::export_rows(size_t input, const ExportRowsCallback& visit) {
   return export_records(stored_[input], node_.codecs[input], visit);
 }
 
@@ -451,7 +451,7 @@ Status UpdatingJoinOperator::add_join(const Keys& keys, bool is_after, RowDelta&
   });
 }
 
-Status UpdatingJoinOperator::export_rows(size_t input, const ShowRows& visit) {
+Status UpdatingJoinOperator::export_rows(size_t input, const ExportRowsCallback& visit) {
   return export_records(stored_[input], node_.codecs[input], visit);
 }
 
@@ -488,16 +488,16 @@ Status UpsertOperator::process_round() {
     }
     count(stored_[0].find(hash), -1);
     count(records, 1);
-    stored_[0].replace(hash, records, now());
+    stored_[0].replace(hash, records, current_watermark());
   }
   for (const uint64_t hash : expired_keys(0, node_.ttls[0])) {
     count(stored_[0].find(hash), -1);
-    stored_[0].replace(hash, {}, now());
+    stored_[0].replace(hash, {}, current_watermark());
   }
   return emit_rows(difference);
 }
 
-Status UpsertOperator::export_rows(size_t, const ShowRows& visit) {
+Status UpsertOperator::export_rows(size_t, const ExportRowsCallback& visit) {
   Rows rows;
   for (const auto& [hash, partition] : stored_[0].all()) {
     for_each_record(partition.records,
@@ -539,7 +539,7 @@ Status ChangelogOperator::process_round() {
     if (has_record(stored_[0].find(hash), "", text)) {
       return duplicate_key_error(text);
     }
-    stored_[0].append(hash, key, now());
+    stored_[0].append(hash, key, current_watermark());
     return Status::success();
   }));
   Rows deleted;
@@ -551,7 +551,7 @@ Status ChangelogOperator::process_round() {
   return emit_rows(node_.result, added, false);
 }
 
-Status ChangelogOperator::for_each_key(const Rows& rows, const EachKey& visit) const {
+Status ChangelogOperator::for_each_key(const Rows& rows, const RowKeyVisitor& visit) const {
   size_t row = 0;
   return node_.result.decode(rows, [&](Batch& batch) {
     return node_.sink_key->push(batch, [&](Batch& keys) {

@@ -25,7 +25,7 @@ class RunningTotalsOperator final : public MiniBatchOperator {
   [[nodiscard]] Status restore(const RestoredState& state) override;
   [[nodiscard]] Result<std::string> compact_snapshots(
       const SavedState::Key& section, const kernel::SnapshotChain& chain) const override;
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
   [[nodiscard]] size_t bytes() const override {
     return MiniBatchOperator::bytes() + delta_.bytes();
   }
@@ -60,7 +60,7 @@ class KeyRecomputeOperator final : public MiniBatchOperator {
  public:
   explicit KeyRecomputeOperator(const kernel::PlanNode& node)
       : MiniBatchOperator(node, node.keeps_result_only ? 1 : node.inputs.size() + 1) {}
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
 
  private:
   [[nodiscard]] Status process_round() override;
@@ -73,8 +73,9 @@ class KeyRecomputeOperator final : public MiniBatchOperator {
   [[nodiscard]] Status adjust_groups(const std::map<uint64_t, KeyDelta>& groups,
                                      std::vector<uint64_t>& stale);
   // Runs the query, and calls `visit` with each encoded row of its result and the hash of its key.
-  using EachResult = std::function<void(uint64_t hash, std::string_view row)>;
-  [[nodiscard]] Status for_each_result(const std::vector<Rows>& inputs, const EachResult& visit);
+  using ResultRowVisitor = std::function<void(uint64_t hash, std::string_view row)>;
+  [[nodiscard]] Status for_each_result(const std::vector<Rows>& inputs,
+                                       const ResultRowVisitor& visit);
 };
 
 // UpdatingJoinOperator computes the join twice for each changed key, over its old rows and over its
@@ -84,7 +85,7 @@ class KeyRecomputeOperator final : public MiniBatchOperator {
 class UpdatingJoinOperator final : public MiniBatchOperator {
  public:
   explicit UpdatingJoinOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 2) {}
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
 
  private:
   struct KeyChanges {
@@ -105,7 +106,7 @@ class UpsertOperator final : public MiniBatchOperator {
  public:
   explicit UpsertOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
-  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
 
  private:
   [[nodiscard]] Status process_round() override;
@@ -122,8 +123,8 @@ class ChangelogOperator final : public MiniBatchOperator {
  private:
   [[nodiscard]] Status process_round() override;
   // Calls `visit` with the index of each row, the hash of its key, and the key encoded as a record.
-  using EachKey = std::function<Status(size_t row, uint64_t hash, const std::string& record)>;
-  [[nodiscard]] Status for_each_key(const Rows& rows, const EachKey& visit) const;
+  using RowKeyVisitor = std::function<Status(size_t row, uint64_t hash, const std::string& record)>;
+  [[nodiscard]] Status for_each_key(const Rows& rows, const RowKeyVisitor& visit) const;
 };
 
 }  // namespace quorate::stream

@@ -434,13 +434,13 @@ std::string flink_overflow_check(double limit, const std::string& estimate,
 std::string flink_type_of(const duckdb::LogicalType& type) {
   if (type.id() == duckdb::LogicalTypeId::LIST) {
     (void)flink_type_of(duckdb::ListType::GetChildType(type));
-    return kFlinkPacked;
+    return kFlinkPackedType;
   }
   if (type.id() == duckdb::LogicalTypeId::STRUCT) {
     for (const auto& field : duckdb::StructType::GetChildTypes(type)) {
       (void)flink_type_of(field.second);
     }
-    return kFlinkPacked;
+    return kFlinkPackedType;
   }
   const std::string name = flink_type(type.IsJSONType() ? "VARCHAR" : type.ToString());
   if (name.empty()) {

@@ -25,7 +25,7 @@ namespace quorate::stream::kernel {
 [[noreturn]] void throw_unsupported_in_flink(const std::string& feature);
 
 // The type of a packed value. Flink reads it as STRING, and the spelling lets us tell them apart.
-inline constexpr const char* kFlinkPacked = "VARCHAR(2147483647)";
+inline constexpr const char* kFlinkPackedType = "VARCHAR(2147483647)";
 // These return SQL that converts a value to an element, a packed list to an ARRAY of its elements,
 // and an element to a value.
 [[nodiscard]] std::string flink_packed(const std::string& value, const duckdb::LogicalType& type);

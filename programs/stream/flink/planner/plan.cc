@@ -23,7 +23,7 @@ using FlinkExpressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
 constexpr Time kFlinkSlidesMax = 60;
 // The maximum number of rows in an ordinary (non-stream) table. Its rows are inlined into the SQL
 // as constants, and Flink's planner is very slow if there are many.
-constexpr size_t kFlinkFixedRowsMax = 32;
+constexpr size_t kFlinkConstantRowsMax = 32;
 // The maximum number of rows with the same join key in an ordinary (non-stream) table. The join
 // becomes a UNION ALL with one branch per possible match.
 constexpr size_t kFlinkMatchesMax = 16;
@@ -63,7 +63,7 @@ FlinkField ensure_field(FlinkRelation& rows, const duckdb::Expression& expressio
 // Flink treats -0 and 0 as different keys, and cannot order NaN. So if the field at `index` is a
 // DOUBLE, this normalizes it with flink_comparable(). Returns `index`.
 size_t make_comparable(FlinkRelation& rows, size_t index) {
-  if (rows.fields[index].type == kFlinkPacked) {
+  if (rows.fields[index].type == kFlinkPackedType) {
     throw_unsupported_in_flink("a struct or a list in a key or an order");
   }
   if (rows.fields[index].type == "DOUBLE" && !rows.fields[index].is_comparable) {
@@ -1198,9 +1198,9 @@ FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpr
   const auto result =
       connection_.Query(duckdb::make_uniq<duckdb::LogicalPlanStatement>(std::move(plan)));
   result->ThrowIfError();
-  if (result->RowCount() > kFlinkFixedRowsMax) {
+  if (result->RowCount() > kFlinkConstantRowsMax) {
     throw_unsupported_in_flink("a fixed table with more than " +
-                               std::to_string(kFlinkFixedRowsMax) +
+                               std::to_string(kFlinkConstantRowsMax) +
                                " rows. Read it from a file (connector = 'file')");
   }
   const auto rows = result->Collection().GetRows();

@@ -20,13 +20,13 @@ bool is_python_call(const duckdb::Expression& expression) {
 
 class PythonCallExtractor {
  public:
-  using Owned = duckdb::unique_ptr<duckdb::Expression>;
+  using ExpressionPtr = duckdb::unique_ptr<duckdb::Expression>;
 
   PythonCallExtractor(FlinkRelation& rows, bool is_scalar) : rows_(rows), is_scalar_(is_scalar) {}
 
   // `guard` is the SQL condition under which the expression is evaluated. A function must not see
   // the rows that a CASE, AND, OR or coalesce() keeps from it, because it may fail on them.
-  void extract(Owned& expression, std::string guard) {
+  void extract(ExpressionPtr& expression, std::string guard) {
     if (!expression->IsVolatile()) {
       return;
     }
@@ -38,7 +38,7 @@ class PythonCallExtractor {
         {duckdb::ExpressionType::CONJUNCTION_OR, " IS NOT TRUE"},
         {duckdb::ExpressionType::OPERATOR_COALESCE, " IS NULL"}};
     const auto test = kContinuesIf.find(expression->GetExpressionType());
-    duckdb::ExpressionIterator::EnumerateChildren(*expression, [&](Owned& child) {
+    duckdb::ExpressionIterator::EnumerateChildren(*expression, [&](ExpressionPtr& child) {
       extract(child, guard);
       if (test != kContinuesIf.end()) {
         guard += " AND " + translate_expression(rows_.fields, *child) + test->second;
@@ -60,10 +60,10 @@ class PythonCallExtractor {
     extract(case_expression.ElseMutable(), guard);
   }
 
-  Owned add_call(const duckdb::BoundFunctionExpression& call, const std::string& guard) {
+  ExpressionPtr add_call(const duckdb::BoundFunctionExpression& call, const std::string& guard) {
     const std::string name = call.Function().GetName().GetIdentifierName();
     std::string arguments = "''";
-    for (const Owned& argument : call.GetChildren()) {
+    for (const ExpressionPtr& argument : call.GetChildren()) {
       arguments += " || " + flink_packed(translate_expression(rows_.fields, *argument),
                                          argument->GetReturnType());
     }
@@ -89,7 +89,7 @@ void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input) {
   PythonCallExtractor extractor(input, op.type == LOGICAL_AGGREGATE_AND_GROUP_BY);
   std::string guard = "TRUE";
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-      op, [&](PythonCallExtractor::Owned* expression) {
+      op, [&](PythonCallExtractor::ExpressionPtr* expression) {
         extractor.extract(*expression, guard);
         if (op.type == LOGICAL_FILTER) {
           guard += " AND " + translate_expression(input.fields, **expression);

@@ -151,11 +151,11 @@ constexpr ParameterDoc kTtlText = {"ttl", ParameterLocation::kQuery, "string", c
 constexpr ParameterDoc kGet[] = {kRegionName, kKeyName, kTimeoutParameter};
 constexpr ParameterDoc kPut[] = {kRegionName, kKeyName, kTtlText, kKeyParameter, kTimeoutParameter};
 constexpr ParameterDoc kDelete[] = {kRegionName, kKeyName, kKeyParameter, kTimeoutParameter};
-constexpr ParameterDoc kOldGet[] = {kKeyName, kTimeoutParameter};
-constexpr ParameterDoc kOldPut[] = {kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kLegacyGetParameters[] = {kKeyName, kTimeoutParameter};
+constexpr ParameterDoc kLegacyPutParameters[] = {kKeyParameter, kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Caches";
-constexpr std::string_view kStored = R"({"version":1})";
+constexpr std::string_view kPutResponseExample = R"({"version":1})";
 
 constexpr RouteDefinition<RouteContext> kRows[] = {
     {{Method::kGet, "/v1/caches/{region}/{key...}", kGroup,
@@ -164,19 +164,19 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
      get},
     {{Method::kPut, "/v1/caches/{region}/{key...}", kGroup,
       "Store the body. Once the request has succeeded, no node serves the old value.", kPut,
-      BodyKind::kRaw, "ada", kStored},
+      BodyKind::kRaw, "ada", kPutResponseExample},
      put},
     {{Method::kDelete, "/v1/caches/{region}/{key...}", kGroup,
       "Delete a value. A missing value is not an error.", kDelete, BodyKind::kNone, "",
       R"({"count":1})"},
      remove},
     {{Method::kGet, "/cache/{key...}", kGroup,
-      "Compatibility route: return the value of a key in the default region.", kOldGet,
+      "Compatibility route: return the value of a key in the default region.", kLegacyGetParameters,
       BodyKind::kNone, "", "ada", RouteAccess::kKnown, "", true},
      get},
     {{Method::kPost, "/cache", kGroup, "Compatibility route: store a value in the default region.",
-      kOldPut, BodyKind::kJson, R"({"key":"user-7","value":"ada"})", kStored, RouteAccess::kKnown,
-      R"({"ttl":"10m"})"},
+      kLegacyPutParameters, BodyKind::kJson, R"({"key":"user-7","value":"ada"})",
+      kPutResponseExample, RouteAccess::kKnown, R"({"ttl":"10m"})"},
      legacy_put},
 };
 

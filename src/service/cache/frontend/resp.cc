@@ -171,30 +171,31 @@ AcceptResult cas_many(Client& client, Arguments arguments) {
   return send_write(client, verb, keys);
 }
 
-constexpr std::string_view kSince = "7.0.15";
+constexpr std::string_view kSinceVersion = "7.0.15";
 constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti;
 
 constexpr CommandSpec kCacheCommands[] = {
-    {"cache.get", -3, kReadFlags, 2, 2, 1, "cache", kSince,
+    {"cache.get", -3, kReadFlags, 2, 2, 1, "cache", kSinceVersion,
      "Returns the current value, from this node's memory if it is cached; with VERSION, also its "
      "version.",
      get},
-    {"cache.getmany", -3, kReadFlags, 2, -1, 1, "cache", kSince,
+    {"cache.getmany", -3, kReadFlags, 2, -1, 1, "cache", kSinceVersion,
      "Returns the current values of several keys.", get_many},
-    {"cache.put", -4, kChange, 2, 2, 1, "cache", kSince,
+    {"cache.put", -4, kChange, 2, 2, 1, "cache", kSinceVersion,
      "Stores a value, with an optional TTL in milliseconds.", write_single_key<cache::Put>},
-    {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSince,
+    {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSinceVersion,
      "Stores a value if the key has the given VERSION. Without VERSION, the key must have no "
      "value. Returns 1 if the value was stored.",
      write_single_key<cache::Cas>},
-    {"cache.store", -5, kChange, 2, 2, 1, "cache", kSince,
+    {"cache.store", -5, kChange, 2, 2, 1, "cache", kSinceVersion,
      "Stores a value with the load token from cache.load, unless the key has changed since.",
      write_single_key<cache::CompleteLoad>},
-    {"cache.putmany", -4, kChange, 2, -2, 2, "cache", kSince, "Stores several values.", put_many},
-    {"cache.casmany", -5, kChange, 2, -3, 3, "cache", kSince,
+    {"cache.putmany", -4, kChange, 2, -2, 2, "cache", kSinceVersion, "Stores several values.",
+     put_many},
+    {"cache.casmany", -5, kChange, 2, -3, 3, "cache", kSinceVersion,
      "Stores each value if its key has the given version; version 0 means no value.", cas_many},
-    {"cache.delete", -3, kChange, 2, -1, 1, "cache", kSince,
+    {"cache.delete", -3, kChange, 2, -1, 1, "cache", kSinceVersion,
      "Deletes values. Returns how many were deleted.", remove},
 };
 

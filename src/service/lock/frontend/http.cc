@@ -100,9 +100,9 @@ constexpr ParameterDoc kName = {"name", ParameterLocation::kPath, "string",
 constexpr ParameterDoc kDomain = {"domain", ParameterLocation::kQuery, "integer",
                                   lock::kDomain.text};
 
-constexpr ParameterDoc kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
-constexpr ParameterDoc kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
-constexpr ParameterDoc kOfWatch[] = {
+constexpr ParameterDoc kLockParameters[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kLegacyLockParameters[] = {kDomain, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kLockWatchParameters[] = {
     {"name", ParameterLocation::kQuery, "string",
      "Watches one lock, with its holders and waiters."},
     {"prefix", ParameterLocation::kQuery, "string",
@@ -125,7 +125,7 @@ constexpr RouteDefinition<LockRouteContext> kRows[] = {
           "to that long for the lock, and then fails with timeout. A wait that would cause a "
           "deadlock fails with deadlock and details.cycle. An unknown owner is created, and exists "
           "until it releases its last lock. Closing the connection cancels the wait.",
-          kOfLock, BodyKind::kJson,
+          kLockParameters, BodyKind::kJson,
           R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
           RouteAccess::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
@@ -135,7 +135,7 @@ constexpr RouteDefinition<LockRouteContext> kRows[] = {
           "server-sent events. A `lock` event has the new state of a lock that is in use. A "
           "`free` event names a lock that is no longer in use. The `ready` event follows the "
           "initial states. A state that lasts only briefly may be skipped.",
-          kOfWatch, BodyKind::kNone, "",
+          kLockWatchParameters, BodyKind::kNone, "",
           R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
           R"("owner":"worker-7","token":17})"}),
      watch},
@@ -144,14 +144,14 @@ constexpr RouteDefinition<LockRouteContext> kRows[] = {
           "Compatibility route: acquire the lock `resource` for the owner `client_id`, waiting "
           "up to `timeout` (default: 10s). The default lease is 30s. mode is exclusive "
           "(default) or shared.",
-          kOfOld, BodyKind::kJson,
+          kLegacyLockParameters, BodyKind::kJson,
           R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
           RouteAccess::kKnown, R"({"lease":"30s"})"}),
      legacy_lock},
     {{Method::kPost, "/unlock", lock::State::kName.text,
-      "Compatibility route: release a lock that was taken with /lock.", kOfOld, BodyKind::kJson,
-      R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", RouteAccess::kKnown,
-      R"({"token":17})"},
+      "Compatibility route: release a lock that was taken with /lock.", kLegacyLockParameters,
+      BodyKind::kJson, R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})",
+      RouteAccess::kKnown, R"({"token":17})"},
      legacy_unlock},
 };
 

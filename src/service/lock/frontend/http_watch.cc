@@ -24,11 +24,11 @@ namespace {
 constexpr Duration kPagePause = Duration::millis(10);
 // A watch polls its locks in repeated scans. This is the minimum time between two scans if this
 // node has no replica and must ask another node.
-constexpr Duration kAskPause = Duration::millis(250);
+constexpr Duration kRemoteScanIntervalMin = Duration::millis(250);
 // A scan of many locks is expensive, so the pause after it grows with the number of pages.
-constexpr Duration kRestPerPage = Duration::millis(50);
+constexpr Duration kScanDelayPerPage = Duration::millis(50);
 // The memory that a watch needs for each lock, besides its name.
-constexpr size_t kKnownBytes = 96;
+constexpr size_t kLockOverheadBytes = 96;
 
 constexpr state::ReadMode kHere = {.consistency = state::Consistency::kEventual,
                                    .staleness_bound = {},
@@ -90,7 +90,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     }
     if (is_first_page) {
       scanned_index_ = has_local_replica ? std::optional(view.origin.index) : std::nullopt;
-      next_remote_scan_at_ = now + kAskPause;
+      next_remote_scan_at_ = now + kRemoteScanIntervalMin;
       set_stale(0, false);
       ++scan_number_;
     }
@@ -159,13 +159,13 @@ class LockWatches::LockWatch final : public verb::Watch {
                         "the watches of this node track too many locks; use a longer 'prefix'"));
       return;
     }
-    watches_.loop_.charge(page->locks.size() * kKnownBytes);
+    watches_.loop_.charge(page->locks.size() * kLockOverheadBytes);
     ++pages_;
     if (page->more) {
       next_page_ = page->locks.back().name;
     } else {
       backoff_until_ =
-          backoff_until_ + kRestPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
+          backoff_until_ + kScanDelayPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
       finish_scan();
     }
   }
@@ -177,7 +177,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     const bool is_new = last_seen == last_seen_.end();
     if (is_new) {
       last_seen = last_seen_.emplace(name, LastSeenLock()).first;
-      last_seen_bytes_ += name.size() + kKnownBytes;
+      last_seen_bytes_ += name.size() + kLockOverheadBytes;
     }
     last_seen->second.last_scan = scan_number_;
     const uint64_t digest = hash64(state);
@@ -200,7 +200,7 @@ class LockWatches::LockWatch final : public verb::Watch {
       if (last_seen.last_scan == scan_number_) {
         return false;
       }
-      last_seen_bytes_ -= name.size() + kKnownBytes;
+      last_seen_bytes_ -= name.size() + kLockOverheadBytes;
       std::string body;
       JsonWriter json(body);
       json.begin_object().field("type", "free");

@@ -436,42 +436,42 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
 }
 
 constexpr std::string_view kGroup = "lock";
-constexpr std::string_view kSince = "7.0.15";
+constexpr std::string_view kSinceVersion = "7.0.15";
 constexpr uint32_t kHeartbeatFlags = kWrite | kNoScript | kNoMulti;
-constexpr uint32_t kChange = kHeartbeatFlags | kOnceToo;
+constexpr uint32_t kChange = kHeartbeatFlags | kAcceptsOnce;
 constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
 constexpr CommandSpec kLockCommands[] = {
-    {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSince,
+    {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSinceVersion,
      "Acquires a lock for an owner. The mode is SHARED, EXCLUSIVE or PERMITS. PERMITS acquires "
      "COUNT permits of a semaphore that has LIMIT permits in total. LEASE sets the owner's lease. "
      "Returns the fencing token, or null if the lock does not become free within WAIT.",
      start_acquire},
-    {"lock.acquiremany", -5, kChange, 0, 0, 0, kGroup, kSince,
+    {"lock.acquiremany", -5, kChange, 0, 0, 0, kGroup, kSinceVersion,
      "Takes several locks for an owner, all or none. Pass the number of locks, then the name and "
      "mode of each lock. For a semaphore, the mode has the form PERMITS COUNT 2 LIMIT 5.",
      start_acquire_many},
-    {"lock.upgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
+    {"lock.upgrade", -3, kChange, 1, 1, 1, kGroup, kSinceVersion,
      "Upgrades a shared lock to exclusive, ahead of all waiters. Returns the new token.",
      start_upgrade},
-    {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
+    {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSinceVersion,
      "Downgrades an exclusive lock to shared. The token is unchanged.", start_downgrade},
-    {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSince,
+    {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSinceVersion,
      "Releases a lock. COUNT is the number of re-entrant holds or semaphore permits to release "
      "(default: 1; 0 releases all). Returns how many the owner still has.",
      start_release},
-    {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSince,
+    {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSinceVersion,
      "Creates an owner, or renews it with this LEASE. Returns the remaining lease in milliseconds.",
      start_open},
-    {"lock.renew", -2, kHeartbeatFlags, 0, 0, 0, kGroup, kSince,
+    {"lock.renew", -2, kHeartbeatFlags, 0, 0, 0, kGroup, kSinceVersion,
      "Renews the lease of an owner. Returns the remaining milliseconds and, with WITHBROKEN, how "
      "many of its locks were revoked.",
      start_renew},
-    {"lock.break", -2, kChange, 1, 1, 1, kGroup, kSince,
+    {"lock.break", -2, kChange, 1, 1, 1, kGroup, kSinceVersion,
      "Revokes a lock from its holders. Returns the number of holders.", start_break},
-    {"lock.owner", -2, kReadFlags, 0, 0, 0, kGroup, kSince,
+    {"lock.owner", -2, kReadFlags, 0, 0, 0, kGroup, kSinceVersion,
      "Returns the locks that an owner holds and waits for.", start_owner},
-    {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSince,
+    {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSinceVersion,
      "Calls any lock operation. Takes the expected cluster id (or 'any'), the operation, the "
      "domain, and the fields as JSON. Returns the cluster id and the operation's response.",
      start_call},

@@ -125,7 +125,7 @@ constexpr ParameterDoc kSend[] = {
      "The domain of the lock named in `fence` (default: 0)."},
     kKeyParameter,
     kTimeoutParameter};
-constexpr ParameterDoc kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kLegacySendParameters[] = {kName, kKeyParameter, kTimeoutParameter};
 constexpr ParameterDoc kTake[] = {kName,
                                   {"wait", ParameterLocation::kQuery, "string",
                                    "How long to wait for a message, such as 5s (default: 0)."},
@@ -141,8 +141,8 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
       kSend, BodyKind::kRaw, "resize 4711", kSent},
      produce_raw_message},
     {{Method::kPost, "/queue/produce/{queue...}", kGroup,
-      "Compatibility route: send the body as one message.", kSendOld, BodyKind::kRaw, "resize 4711",
-      kSent},
+      "Compatibility route: send the body as one message.", kLegacySendParameters, BodyKind::kRaw,
+      "resize 4711", kSent},
      produce_raw_message},
     {as_blocking(
          {Method::kGet, "/queue/consume/{queue...}", kGroup,

@@ -156,16 +156,16 @@ AcceptResult start_batch(Client& client, Arguments arguments) {
   return client.refuse("ERR the calls of a batch must be PRODUCE or ACK");
 }
 
-constexpr std::string_view kSince = "7.0.15";
+constexpr std::string_view kSinceVersion = "7.0.15";
 constexpr uint32_t kSend = kWrite | kNoScript | kNoMulti;
 
 constexpr CommandSpec kQueueCommands[] = {
-    {"queue.produce", -3, kSend, 1, 1, 1, "queue", kSince,
+    {"queue.produce", -3, kSend, 1, 1, 1, "queue", kSinceVersion,
      "Sends a message and returns its number. Options: KEY, HEADER, PRIORITY, DELAY, TTL, ID.",
      start_produce},
-    {"queue.producemany", -3, kSend, 1, 1, 1, "queue", kSince,
+    {"queue.producemany", -3, kSend, 1, 1, 1, "queue", kSinceVersion,
      "Sends messages, all or none. Returns their numbers.", start_produce_many},
-    {"queue.batch", -5, kSend, 1, 1, 1, "queue", kSince,
+    {"queue.batch", -5, kSend, 1, 1, 1, "queue", kSinceVersion,
      "Runs several PRODUCE or several ACK calls as one command. Returns the reply of each.",
      start_batch},
 };

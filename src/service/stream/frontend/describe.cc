@@ -73,7 +73,7 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
             millis_since(std::max(progress.checkpoint_at, job.job_status.started_at), now));
 }
 
-void report_jobs(const LedMachines& led, Metrics& metrics) {
+void report_jobs(const LeaderMachines& led, Metrics& metrics) {
   size_t reported = 0;
   for (const LocalReadView& view : led.machines) {
     const stream::Answer answer =

@@ -217,7 +217,7 @@ namespace {
 // Clients written for older test coordinators send fields that Quorate does not interpret. A task
 // keeps them in its payload, and a worker as attributes. All tasks of these clients go into
 // task::kRollingRun, in the default pool.
-constexpr Duration kOldLease = Duration::seconds(60);
+constexpr Duration kLegacyLeaseDuration = Duration::seconds(60);
 
 struct TaskDoneRequest {
   std::string_view id = {};
@@ -313,7 +313,7 @@ Status register_worker(const RunStreamDependencies& dependencies, const Request&
   DecodedBytesArena arena;
   const task::Register command = {.worker = id,
                                   .labels = errors(read_capabilities(body)),
-                                  .lease = kOldLease,
+                                  .lease = kLegacyLeaseDuration,
                                   .status = status,
                                   .attributes = attributes_of(body, arena)};
   RETURN_IF_ERROR(errors.status());
@@ -412,7 +412,7 @@ Status get_task(const RunStreamDependencies& dependencies, const Request& reques
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr ParameterDoc kOld[] = {kTimeoutParameter};
+constexpr ParameterDoc kLegacyParameters[] = {kTimeoutParameter};
 constexpr ParameterDoc kListTasks[] = {
     {"which", ParameterLocation::kQuery, "string", task::ListResults::kWhich.text},
     {"after", ParameterLocation::kQuery, "integer", task::kAfterTask.text},
@@ -440,7 +440,7 @@ constexpr ParameterDoc kFollow[] = {
      "Accept header asks for events."}};
 
 constexpr std::string_view kGroup = "Runs and workers";
-constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";
+constexpr std::string_view kSuccessExample = R"({"id":"worker-1","success":true})";
 
 constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
     {as_streaming(
@@ -450,15 +450,16 @@ constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
           kFollow, BodyKind::kNone, "", R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
     {{Method::kPost, "/api/workers/register", kGroup, "Compatibility route: register a worker.",
-      kOld, BodyKind::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
+      kLegacyParameters, BodyKind::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})",
+      kSuccessExample},
      register_worker},
     {{Method::kPost, "/api/workers/status", kGroup,
-      "Compatibility route: store a worker's status, and renew its lease.", kOld, BodyKind::kRaw,
-      R"({"worker_id":"worker-1","status":"running"})", kConfirmed},
+      "Compatibility route: store a worker's status, and renew its lease.", kLegacyParameters,
+      BodyKind::kRaw, R"({"worker_id":"worker-1","status":"running"})", kSuccessExample},
      update_worker},
     {{Method::kPost, "/api/tasks/submit", kGroup,
-      "Compatibility route: add a task to the run \"tasks\".", kOld, BodyKind::kRaw,
-      R"({"task_id":"task-1","type":"benchmark"})", kConfirmed},
+      "Compatibility route: add a task to the run \"tasks\".", kLegacyParameters, BodyKind::kRaw,
+      R"({"task_id":"task-1","type":"benchmark"})", kSuccessExample},
      submit_task},
     {{Method::kGet, "/api/tasks", kGroup,
       "Compatibility route: list the tasks of the run \"tasks\".", kListTasks, BodyKind::kNone, "",

@@ -127,20 +127,20 @@ void start_register(Client& client, Arguments arguments, ReplyTicket ticket) {
                  });
 }
 
-constexpr std::string_view kSince = "7.0.15";
-constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kOnceToo | kNoInline;
+constexpr std::string_view kSinceVersion = "7.0.15";
+constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kAcceptsOnce | kNoInline;
 
 constexpr CommandSpec kTaskCommands[] = {
-    {"task.submit", -4, kChange, 1, 1, 1, "task", kSince,
+    {"task.submit", -4, kChange, 1, 1, 1, "task", kSinceVersion,
      "Adds a task to a run. Returns its position in the run. Options: POOL, LAST, FAMILY, CPU, "
      "MEMORY, LOCK, LABEL, ALONE, AFTER, EXPECTED, TIME_LIMIT, RETRIES.",
      start_submit},
-    {"task.report", -3, kChange, 1, 1, 1, "task", kSince,
+    {"task.report", -3, kChange, 1, 1, 1, "task", kSinceVersion,
      "Reports how an attempt ended, such as passed, failed or skipped. Returns what the cluster "
      "did with the result, such as 'counted', or 'superseded' if it came too late. "
      "Options: DURATION, CODE, MESSAGE, OUTPUT, VALUE, FINAL, POOL.",
      start_report},
-    {"task.register", -2, kChange, 1, 1, 1, "task", kSince,
+    {"task.register", -2, kChange, 1, 1, 1, "task", kSinceVersion,
      "Registers a worker. Returns a number that identifies this worker process. "
      "Options: POOL, CPU, MEMORY, LABEL, LEASE.",
      start_register},
