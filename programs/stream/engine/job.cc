@@ -2,7 +2,9 @@
 #include "programs/stream/engine/job.h"
 
 #include <algorithm>
+#include <cstdint>
 #include <filesystem>
+#include <functional>
 #include <numeric>
 #include <thread>
 #include <tuple>
@@ -41,27 +43,6 @@ bool reads_table(const kernel::Statement& query, const std::string& table) {
            return node.table == table || node.table == kernel::late_table(table) ||
                   node.table == kernel::skipped_table(table);
          });
-}
-
-std::string describe(const kernel::Statement& query) {
-  std::string text = query.target.empty() ? "query\n" : "query into " + query.target + "\n";
-  for (size_t i = 0; i < query.plan.nodes.size(); ++i) {
-    const kernel::PlanNode& node = query.plan.nodes[i];
-    text += "  " + std::to_string(i) + ": " + node.text;
-    for (const size_t input : node.inputs) {
-      text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
-    }
-    std::string wait_description;
-    if (node.is_updating) {
-      wait_description = "emits updates and deletions";
-    } else if (node.kind == kernel::PlanNode::Kind::kOver || node.buffers_left) {
-      wait_description = "when the watermark passes a row's event time";
-    } else {
-      wait_description = describe_emit_condition(node);
-    }
-    text += wait_description.empty() ? "\n" : "  (" + wait_description + ")\n";
-  }
-  return text;
 }
 
 }  // namespace
@@ -275,7 +256,7 @@ Status Job::start(bool is_resumed) {
   is_resumed_ = is_resumed;
   for (const kernel::Statement& statement : statements_) {
     if (statement.kind == Kind::kExplain && !assignment_) {
-      RETURN_IF_ERROR(standard_output()(describe(statement)));
+      RETURN_IF_ERROR(standard_output()(describe_query(statement)));
     }
     if (statement.kind != Kind::kQuery) {
       continue;
@@ -531,7 +512,7 @@ Status Job::preview(ActiveQuery& query) {
 std::string Job::explain() const {
   std::string text;
   for (const kernel::Statement& statement : statements_) {
-    text += statement.plan.nodes.empty() ? "" : describe(statement);
+    text += statement.plan.nodes.empty() ? "" : describe_query(statement);
   }
   return text;
 }

@@ -49,4 +49,25 @@ std::vector<kernel::WindowSpec> timed_windows(const kernel::Plan& plan) {
   return windows;
 }
 
+std::string describe_query(const kernel::Statement& query) {
+  std::string text = query.target.empty() ? "query\n" : "query into " + query.target + "\n";
+  for (size_t i = 0; i < query.plan.nodes.size(); ++i) {
+    const kernel::PlanNode& node = query.plan.nodes[i];
+    text += "  " + std::to_string(i) + ": " + node.text;
+    for (const size_t input : node.inputs) {
+      text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
+    }
+    std::string wait_description;
+    if (node.is_updating) {
+      wait_description = "emits updates and deletions";
+    } else if (node.kind == kernel::PlanNode::Kind::kOver || node.buffers_left) {
+      wait_description = "when the watermark passes a row's event time";
+    } else {
+      wait_description = describe_emit_condition(node);
+    }
+    text += wait_description.empty() ? "\n" : "  (" + wait_description + ")\n";
+  }
+  return text;
+}
+
 }  // namespace quorate::stream

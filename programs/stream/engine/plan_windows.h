@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "programs/stream/engine/kernel/engine.h"
 #include "programs/stream/engine/kernel/plan.h"
 
 namespace quorate::stream {
@@ -15,6 +16,9 @@ inline constexpr const char* kEndOfInputText = "when the input ends";
 // Describes when a plan node emits rows, for example "when the input ends". Returns "" if the node
 // does not wait.
 [[nodiscard]] std::string describe_emit_condition(const kernel::PlanNode& node);
+
+// Lists the nodes of a query, each with its inputs and the time at which it emits rows.
+[[nodiscard]] std::string describe_query(const kernel::Statement& query);
 
 [[nodiscard]] bool waits_for_end(const kernel::PlanNode& node);
 
