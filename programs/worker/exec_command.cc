@@ -220,10 +220,10 @@ class RemoteExecution {
     const Status submitted = submit();
     if (submitted.code() == Code::kUnknownOutcome) {
       (void)client_.cancel(remote_.run, "the client received no response to its submission").ok();
-      return keep_alive_.signal() != 0
-                 ? system::kExitBySignal + keep_alive_.signal()
-                 : fail("the outcome is unknown, so the command may still run: " +
-                        submitted.message());
+      if (keep_alive_.signal() != 0) {
+        return system::kExitBySignal + keep_alive_.signal();
+      }
+      return fail("the outcome is unknown, so the command may still run: " + submitted.message());
     }
     if (!submitted.ok()) {
       return fail(submitted.message());
@@ -233,6 +233,13 @@ class RemoteExecution {
     if (keep_alive_.signal() != 0) {
       (void)client_.cancel(remote_.run, "interrupted").ok();
     }
+    return follow();
+  }
+
+ private:
+  using ReadStatus = LiveOutputReader::ReadStatus;
+
+  int follow() {
     Instant last_response_at = started_at_;
     for (uint64_t cursor = 0;;) {
       // This thread alternates between polling the cluster for the command's state and reading
@@ -287,9 +294,6 @@ class RemoteExecution {
       }
     }
   }
-
- private:
-  using ReadStatus = LiveOutputReader::ReadStatus;
 
   // Submits the command, and retries if the outcome is unknown. A retry cannot run the command
   // twice: it is always submitted as task 1 of the same run, so the cluster ignores a duplicate.
