@@ -6,6 +6,7 @@
 #include <boost/json/value_to.hpp>
 #include <utility>
 
+#include "base/parse.h"
 #include "clients/http/connection.h"
 
 namespace quorate::client {
@@ -54,8 +55,7 @@ ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
 }
 
 bool is_loopback_address(std::string_view address) {
-  return address.starts_with("127.") || address.starts_with("localhost:") ||
-         address.starts_with("[::1]:");
+  return parse_address(address).value_or(Address()).is_loopback();
 }
 
 }  // namespace
@@ -127,10 +127,11 @@ Result<std::vector<std::string>> fetch_redis_addresses(const Options& options) {
   std::vector<std::string> addresses =
       addresses_in(boost::json::parse(response->body, error), "/resp");
   // A remote node's loopback address would lead to this machine, and maybe to another cluster.
-  const std::string host = response->node.substr(0, response->node.rfind(':'));
-  for (std::string& address : addresses) {
-    if (is_loopback_address(address) && !is_loopback_address(response->node)) {
-      address.replace(0, address.rfind(':'), host);
+  const Address node = parse_address(response->node).value_or(Address());
+  for (std::string& text : addresses) {
+    const std::optional<Address> address = parse_address(text);
+    if (address.has_value() && address->is_loopback() && !node.is_loopback()) {
+      text = Address{node.host, address->port}.text();
     }
   }
   if (addresses.empty()) {
