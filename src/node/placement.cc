@@ -22,6 +22,10 @@ constexpr int kReconcileTimeDivisor = 10;
 // Leader balancing transfers at most 1/kGroupsPerTransfer of all groups at a time (but at least one
 // group), because a transfer makes a group briefly unavailable.
 constexpr size_t kGroupsPerTransfer = 128;
+// A busy leader keeps a group until it has been calm for PlacementOptions::balance_after, because
+// the load would move with the group. It does not wait longer than this, because a node that leads
+// too many groups may never become calm.
+constexpr Duration kBusyLeaderWaitMax = Duration::seconds(30);
 
 bool is_config_committed(const raft::Node& raft) {
   return !raft.config().joint() && raft.config_index() <= raft.commit();
@@ -377,6 +381,7 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
   if (moves_max > 1 && node_.replicas().leaderless().size() > moves_max) {
     return;  // many groups are electing leaders; transfers would slow them down
   }
+  const HeartbeatReport own_report = node_.peers().report_of(node_.id());
   size_t moves = 0;
   auto at = unbalanced_.upper_bound(balance_cursor_);
   for (size_t left = unbalanced_.size(); left > 0 && moves < moves_max; --left) {
@@ -391,17 +396,21 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
     }
     ++at;
     balance_cursor_ = id;
+    const auto led_group = led_groups_.find(id);
+    if (led_group != led_groups_.end() && own_report.is_busy() &&
+        now_ < led_group->second.since + kBusyLeaderWaitMax) {
+      led_group->second.balance_at = now_ + options_.balance_after;
+    }
     // Do not transfer leadership to a node that is receiving snapshots, or would be a worse leader.
     // A busy node would serve the group no better, and might soon lose it again.
     meta::Group target = *desired;
     target.preferred = preferred_leader(map, *desired, node_.id());
     const HeartbeatReport report = node_.peers().report_of(target.preferred);
     if (nodes_awaiting_replicas_.contains(target.preferred) || report.is_busy() ||
-        !report.can_take_over_from(node_.peers().report_of(node_.id()))) {
+        !report.can_take_over_from(own_report)) {
       continue;
     }
-    if (const auto led_group = led_groups_.find(id);
-        led_group == led_groups_.end() || now_ >= led_group->second.balance_at) {
+    if (led_group == led_groups_.end() || now_ >= led_group->second.balance_at) {
       if (reconcile_group(target, true)) {
         ++moves;
       }
