@@ -71,9 +71,10 @@ def test_an_unused_queue_is_removed_and_a_waiting_consumer_gets_the_next_message
         assert client.execute_command("QUEUE.ACK", "reply", first[b"receipt"]) == 1
         with concurrent.futures.ThreadPoolExecutor() as pool:
             waiting = pool.submit(connect(node).execute_command, "QUEUE.CONSUME", "reply", "WAIT",
-                                  100_000)
-            cluster.wait(lambda: "queue.consume" not in str(client.client_list()) and "nobody waits")
-            machine.set_clock_ahead(3_600)
+                                  3_600_000)
+            cluster.wait(lambda: "queue.consume" not in str(client.client_list()) and "no wait")
+            machine.sleep(31 * 60)
+            machine.set_clock_ahead(31 * 60)
             cluster.wait(lambda: metric(node, "quorate_queue_queues") != 1 and "the queue stays")
             assert metric(node, "quorate_queue_produced_total") == 1
             assert client.execute_command("QUEUE.PRODUCE", "reply", "second") == first[b"id"]
