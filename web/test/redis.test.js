@@ -47,10 +47,13 @@ test('the hit rate and the clients of all nodes are shown', async () => {
 
 test('an evicted key counts once, although three replicas evict it', async () => {
   await node.ask('/v1/keyspaces', { json: { name: 'small', keys_max: 10 } })
-  const size = redis('KV.USE small', 'CONFIG SET maxmemory-policy allkeys-lru', ...Array.from({ length: 30 }, (_, i) => `SET k${i} v`), 'DBSIZE').trim().split('\n').at(-1)
-  assert.ok(size <= 10)
+  redis('KV.USE small', 'CONFIG SET maxmemory-policy allkeys-lru', ...Array.from({ length: 30 }, (_, i) => `SET k${i} v`))
   await open('/')
-  await shows(fact('Evicted keys'), String(30 - size))
+  // The leader evicts shortly after the writes.
+  await eventually(async () => {
+    const { keys } = await node.ask('/v1/keyspaces/small')
+    return keys <= 10 && (await fact('Evicted keys').innerText()) === String(30 - keys)
+  })
 })
 
 test('the prompt prints replies as redis-cli does, and remembers its commands', async () => {

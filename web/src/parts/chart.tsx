@@ -71,16 +71,16 @@ function options(size: Size, label: (value: number) => string, onCursor: (index:
       ctx.lineTo(right, y)
       ctx.stroke()
     })
-  // Over the chart, so that they stay readable; a small one has no room for them.
+  // The labels cover the oldest points rather than the newest. A small chart has no room for them.
   const drawLabels = (plot: uPlot) =>
-    plot.height > 100 && each(plot, (ctx, value, y, right) => {
+    plot.height > 100 && each(plot, (ctx, value, y) => {
       ctx.font = `${11 * devicePixelRatio}px Geist, sans-serif`
-      ctx.textAlign = 'right'
+      ctx.textAlign = 'left'
       const width = ctx.measureText(label(value)).width + 4 * devicePixelRatio
       ctx.fillStyle = colour('--paper')
-      ctx.fillRect(right - width, y - 15 * devicePixelRatio, width, 14 * devicePixelRatio)
+      ctx.fillRect(plot.bbox.left, y - 15 * devicePixelRatio, width, 14 * devicePixelRatio)
       ctx.fillStyle = colour('--ink3')
-      ctx.fillText(label(value), right, y - 4 * devicePixelRatio)
+      ctx.fillText(label(value), plot.bbox.left, y - 4 * devicePixelRatio)
     })
   return {
     ...size,
