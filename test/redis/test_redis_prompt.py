@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """POST /v1/redis, the console's prompt, is a client of the Redis port like any other."""
 import json
-import pathlib
 import socket
 
 import httpx
@@ -62,7 +61,7 @@ def reply_of_the_port(node, line, token):
 
 
 def audit_lines(node, user):
-    text = next(pathlib.Path(node.directory).rglob("audit.log")).read_text()
+    text = "".join((node.data / name).read_text() for name in ("audit.log", "audit_rejected.log"))
     return [line for line in map(json.loads, text.splitlines()) if line["caller"] == user]
 
 
