@@ -163,7 +163,7 @@ void run_backups(Input& input) {
       file->write({BlockKind::kLog, 1, 3u - input.byte() % 4, 1u + input.byte() % 4, entry}).ok() &&
       file->write({BlockKind::kSnapshot, 1, 0, bytes, image}).ok() && file->finish().ok();
   ASSERT(is_written);
-  const std::string changed = input.changed(*cli::read_file(path));
+  const std::string changed = input.changed(*system::read_file(path));
   std::ofstream(path, std::ios::binary) << changed;
   cli::ProgressReporter silent;
   if (const Result<cli::RestorePlan> plan = cli::RestorePlan::make(path, {}, "default", silent);
