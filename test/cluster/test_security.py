@@ -218,8 +218,10 @@ def revoke_and_look_back(first, last, token):
     assert end["error"]["code"] == "permission_denied"
     head = json.loads(ask(last, "GET", "/access/audit", headers=root)[1])
     wait_for(lambda: quorate("audit", "verify", str(last.data / "audit.log")).returncode == 0)
-    log = (last.data / "audit.log").read_text()
-    assert head["chain"] in log and PASSWORD not in log and "r" * 48 not in log
+    changes = (last.data / "audit.log").read_text()
+    log = (last.data / "audit_rejected.log").read_text()
+    assert head["chain"] in changes and '"caller":"ada"' not in changes
+    assert PASSWORD not in changes + log and "r" * 48 not in changes + log
     assert '"caller":"ada"' in log and "/access/users/ada" in log
     logs = [path.read_text() for node in (first, last) for path in node.data.glob("audit*.log")]
     assert any('"deed":"resp ' in each for each in logs)
