@@ -296,7 +296,8 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
   }
   for (const std::string& node : options.nodes) {
     if (!parse_address(node).has_value()) {
-      return Status(Code::kInvalidArgument, "--node: '" + node + "' is not HOST:PORT");
+      const std::string source = arguments.has("--node") ? "--node" : "QUORATE_NODES";
+      return Status(Code::kInvalidArgument, source + ": '" + node + "' is not HOST:PORT");
     }
   }
   if (const auto text = arguments.value("--timeout")) {

@@ -373,8 +373,8 @@ class DevCluster {
 
   void fail(const std::string& reason) {
     print_message(reason + "; stopping the rest");
-    if (is_port_taken_) {
-      print_message("if another cluster uses these ports, add --port-offset 10 --dir OTHER");
+    if (has_conflict_) {
+      print_message("if a cluster is running already, add --port-offset 10 --dir OTHER");
     }
     has_failed_ = true;
     processes_.stop(kStopSignal);
@@ -423,12 +423,14 @@ class DevCluster {
     } else if (is_problem(slot, event)) {
       std::cout << prefix << line.substr(11, 8) << " " << event << std::endl;
     }
-    is_port_taken_ |= line.find(std::strerror(EADDRINUSE)) != std::string_view::npos;
+    // This matches the errors for both a port and a data directory.
+    has_conflict_ |= event.starts_with("error ") && event.find(" in use") != std::string_view::npos;
     if (!event.starts_with("info  ready ")) {
       return;
     }
     if (!std::exchange(nodes_[slot].is_ready, true) && has_shown_banner_) {
-      print_message(name_of(slot) + " is ready again");
+      print_message(name_of(slot) + " is ready again, as process " +
+                    std::to_string(processes_.pid(slot)));
     }
     nodes_[slot].was_ready = true;
     show_banner_if_ready();
@@ -481,7 +483,7 @@ class DevCluster {
       std::chrono::steady_clock::now() + kSlowStart;
   bool has_shown_banner_ = false;
   bool has_failed_ = false;
-  bool is_port_taken_ = false;
+  bool has_conflict_ = false;
 };
 
 }  // namespace

@@ -525,7 +525,7 @@ def test_a_dev_cluster_prints_only_its_banner_whose_commands_work(own_network, t
             assert outputs[:2] == ["OK\n", "hello"] and "127.0.0.1:8003" in outputs[2]
             notices = (line for line in process.stdout if line.startswith("dev: "))
             assert next(notices).startswith("dev: node 1 was killed by signal 9")
-            assert "dev: node 1 is ready again\n" in notices
+            assert any(line.startswith("dev: node 1 is ready again") for line in notices)
         finally:
             process.kill()
 

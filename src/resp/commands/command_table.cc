@@ -22,7 +22,7 @@ constexpr Alternative kAlternatives[] = {
     {",save,bgsave,bgrewriteaof,",
      "every write is already on disk; for a copy of the data, use quorate backup"},
     {",dump,restore,restore-asking,migrate,",
-     "use COPY, or quorate kv export --format resp and quorate kv import"},
+     "use COPY, or quorate kv export and quorate kv import"},
     {",sync,psync,replconf,",
      "use quorate cluster add for another replica, or quorate kv export for a copy"},
     {",slaveof,", "use quorate kv import --follow"},
