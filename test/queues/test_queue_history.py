@@ -98,7 +98,7 @@ def test_a_few_old_messages_pin_neither_disk_nor_descriptors(directory, rounds, 
 
         def open_spill_files():
             paths = (f"/proc/{node.process.pid}/fd/{fd}" for fd in range(200))
-            return sum("/spill/" in os.path.realpath(path) for path in paths)
+            return sum(bool(re.search(r"/spill/\d", os.path.realpath(path))) for path in paths)
 
         def spill_bytes():
             return sum(path.stat().st_blocks * 512 for path in (node.data / "spill").iterdir())

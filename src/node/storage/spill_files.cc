@@ -42,11 +42,10 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
 
   bool read(uint64_t address, std::span<char> out) override {
     const Result<OpenFile*> opened = open(address);
-    if (!opened.ok()) {
-      files_.read_error_ = opened.status();
-      return false;
-    }
-    const Result<size_t> count = (*opened)->file->read(address % kFileBytes, out);
+    const Result<size_t> count =
+        opened.ok()
+            ? (*opened)->file->read(address % kFileBytes, out)
+            : files_.read_with_reserve(path_of(address / kFileBytes), address % kFileBytes, out);
     return count.ok() && *count == out.size();
   }
 
@@ -95,24 +94,14 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
       open_files_.splice(open_files_.end(), open_files_, found);
       return &*found;
     }
-    // Close first, so that a process without a free descriptor can still switch between files.
     close_down_to(kOpenSpillFilesMax - 1);
-    Result<std::unique_ptr<env::File>> file = open_or_create(number);
-    if (file.status().reason() == Reason::kOutOfDescriptors && !open_files_.empty()) {
-      close_down_to(0);
-      file = open_or_create(number);
-    }
+    RETURN_IF_ERROR(files_.open_reserve());
+    Result<std::unique_ptr<env::File>> file =
+        files_.disk_.open(path_of(number), created_.contains(number) ? env::OpenMode::kWrite
+                                                                     : env::OpenMode::kCreate);
     RETURN_IF_ERROR(file);
     created_.insert(number);
     return &open_files_.emplace_back(OpenFile{number, std::move(*file)});
-  }
-
-  Result<std::unique_ptr<env::File>> open_or_create(uint64_t number) {
-    if (created_.contains(number)) {
-      return files_.disk_.open(path_of(number), env::OpenMode::kWrite);
-    }
-    RETURN_IF_ERROR(files_.disk_.make_directory(kDirectory));
-    return files_.disk_.open(path_of(number), env::OpenMode::kCreate);
   }
 
   void close_down_to(size_t count) {
@@ -144,6 +133,33 @@ SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
   for (size_t at = 0; names.ok() && at < names->size(); ++at) {
     (void)disk_.remove(kDirectory + "/" + (*names)[at]);
   }
+}
+
+Status SpillFiles::open_reserve() {
+  if (reserve_ != nullptr) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(disk_.make_directory(kDirectory));
+  const std::string path = kDirectory + "/reserve";
+  Result<std::unique_ptr<env::File>> file = disk_.open(path, env::OpenMode::kCreate);
+  RETURN_IF_ERROR(file);
+  reserve_ = std::move(*file);
+  (void)disk_.remove(path);
+  return Status::success();
+}
+
+Result<size_t> SpillFiles::read_with_reserve(const std::string& path, uint64_t offset,
+                                             std::span<char> out) {
+  reserve_.reset();
+  Result<std::unique_ptr<env::File>> file = disk_.open(path, env::OpenMode::kRead);
+  if (!file.ok()) {
+    read_error_ = file.status();
+    return file.status();
+  }
+  Result<size_t> count = (*file)->read(offset, out);
+  file->reset();
+  (void)open_reserve();  // if another thread was faster, the next use of a file tries again
+  return count;
 }
 
 std::unique_ptr<state::SpillArea> SpillFiles::open_area() {

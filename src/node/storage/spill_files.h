@@ -9,6 +9,7 @@
 
 #include <map>
 #include <memory>
+#include <span>
 #include <string>
 
 #include "base/status.h"
@@ -37,8 +38,14 @@ class SpillFiles final : public state::SpillDisk {
  private:
   class FileSpillArea;
 
+  [[nodiscard]] Status open_reserve();
+  [[nodiscard]] Result<size_t> read_with_reserve(const std::string& path, uint64_t offset,
+                                                 std::span<char> out);
+
   env::Disk& disk_;
   state::SpillBudget budget_;
+  // A command cannot wait for a free descriptor. So it borrows this one to read a closed file.
+  std::unique_ptr<env::File> reserve_;
   Status read_error_;
   uint64_t area_count_ = 0;
   bool has_ended_ = false;

@@ -20,12 +20,52 @@ namespace {
 using state::SpillHandle;
 using state::SpillStore;
 
+// A disk that has only `free_descriptors` more descriptors.
+class LimitedDisk final : public sim::Disk {
+ public:
+  using sim::Disk::Disk;
+
+  Result<std::unique_ptr<env::File>> open(const std::string& path, env::OpenMode mode) override {
+    if (free_descriptors == 0) {
+      return Status(Reason::kOutOfDescriptors);
+    }
+    Result<std::unique_ptr<env::File>> file = sim::Disk::open(path, mode);
+    RETURN_IF_ERROR(file);
+    return std::unique_ptr<env::File>(new CountedFile(std::move(*file), free_descriptors));
+  }
+
+  size_t free_descriptors = 100;
+
+ private:
+  struct CountedFile final : env::File {
+    CountedFile(std::unique_ptr<env::File> opened, size_t& count)
+        : file(std::move(opened)), free_count(--count) {}
+    ~CountedFile() override { ++free_count; }
+    Result<uint64_t> size() override { return file->size(); }
+    Result<size_t> read(uint64_t offset, std::span<char> out) override {
+      return file->read(offset, out);
+    }
+    void write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
+               WriteDone done) override {
+      file->write(offset, std::move(pieces), sync, std::move(done));
+    }
+    Status write_blocking(uint64_t offset, std::string_view bytes) override {
+      return file->write_blocking(offset, bytes);
+    }
+    Status sync_blocking() override { return file->sync_blocking(); }
+    Status truncate(uint64_t bytes) override { return file->truncate(bytes); }
+
+    const std::unique_ptr<env::File> file;
+    size_t& free_count;
+  };
+};
+
 class SpillFilesTest : public ::testing::Test {
  protected:
   void restart() {
     spill.reset();
     files.reset();
-    disk = std::make_unique<sim::Disk>(image, world.begin_incarnation());
+    disk = std::make_unique<LimitedDisk>(image, world.begin_incarnation());
     files = std::make_unique<SpillFiles>(*disk, 0);
     spill = std::make_unique<SpillStore>();
     spill->attach_disk(*files);
@@ -45,7 +85,7 @@ class SpillFilesTest : public ::testing::Test {
 
   sim::World world{1};
   sim::DiskImage image{world};
-  std::unique_ptr<sim::Disk> disk;
+  std::unique_ptr<LimitedDisk> disk;
   std::unique_ptr<SpillFiles> files;
   std::unique_ptr<SpillStore> spill;
   uint64_t end = 0;
@@ -96,6 +136,23 @@ TEST_F(SpillFilesTest, files_that_were_closed_can_be_read_and_removed) {
     spill->remove(item);
   }
   EXPECT_EQ(file_count(), 0u);
+}
+
+TEST_F(SpillFilesTest, closed_files_can_be_read_while_connections_take_every_free_descriptor) {
+  restart();
+  std::vector<std::pair<SpillHandle, std::string>> items;
+  for (char letter = 'a'; letter <= 'e'; ++letter) {
+    end = items.size() * state::SpillArea::kFileBytes;
+    items.push_back(put(letter));
+    run();
+  }
+  spill->remove(items[2].first);
+  spill->remove(items[3].first);  // these two files were open
+  for (const size_t number : {0u, 1u, 0u}) {
+    disk->free_descriptors = 0;
+    EXPECT_EQ(spill->read(items[number].first), items[number].second);
+  }
+  EXPECT_TRUE(files->read_error().ok());
 }
 
 TEST_F(SpillFilesTest, startup_removes_the_files_of_the_previous_process) {
