@@ -357,6 +357,7 @@ void Connection::read() {
 }
 
 void Connection::on_read(const IoError& error, size_t size) {
+  resume_sweeps();
   input_ended_ = input_ended_ || error;
   if (is_open() && !error) {
     last_active_at_ = connection_set_->now();
@@ -456,6 +457,7 @@ void Connection::flush() {
 }
 
 void Connection::write() {
+  resume_sweeps();
   writing_ = true;
   write_deadline_ = connection_set_->now() + connection_set_->limits().write_timeout;
   stream_->write(output_.begin_write(),
@@ -492,6 +494,7 @@ void Connection::linger() {
     close();
     return;
   }
+  resume_sweeps();
   phase_ = Phase::kLingering;
   deadline_ = connection_set_->now() + kLingerTimeout;
   stream_->shutdown_write();
@@ -508,6 +511,18 @@ void Connection::on_sweep(Instant now) {
     check_timeouts(now);
   } else if (!writing_ && now >= deadline_) {
     close();
+  }
+  if (is_open() && !writing_ && input_bytes() == 0 && deadline_ == Instant::never() &&
+      !has_timeouts()) {
+    is_swept_ = false;
+    connection_set_->pause_sweeps(*this);
+  }
+}
+
+void Connection::resume_sweeps() {
+  if (!is_swept_ && !is_closed()) {
+    is_swept_ = true;
+    connection_set_->resume_sweeps(shared_from_this());
   }
 }
 

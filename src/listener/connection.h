@@ -100,6 +100,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void reject();
   void on_woken();
   void on_turn();
+  // Checks the timeouts. If none is running, the connection leaves the sweeps until it is used.
   void on_sweep(Instant now);
   void drain();
   void close();
@@ -180,6 +181,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Called when the client will send nothing more.
   virtual void on_input_end() = 0;
   virtual void check_timeouts(Instant now) = 0;
+  // False if check_timeouts() will have nothing to do until more input arrives.
+  [[nodiscard]] virtual bool has_timeouts() const { return true; }
   // Called when the server begins to shut down.
   virtual void on_drain() = 0;
   virtual void on_closed() = 0;
@@ -256,6 +259,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void on_written(const IoError& error, size_t size);
   void linger();
   void notify_progress();
+  void resume_sweeps();
 
   const std::shared_ptr<ConnectionSet> connection_set_;
   const std::unique_ptr<Stream> stream_;
@@ -277,6 +281,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool read_filled_buffer_ = false;
   bool woken_ = false;
   bool queued_ = false;
+  bool is_swept_ = true;
 
   std::string input_;  // [input_begin_, input_end_) has arrived and is not consumed
   size_t input_begin_ = 0;

@@ -58,6 +58,7 @@ void ConnectionSet::accept(std::unique_ptr<Stream> stream, uint16_t port) {
   const std::shared_ptr<Connection> connection =
       make(std::move(stream), Connection::AcceptInfo{.id = id, .port = port});
   connections_.emplace(id, connection);
+  swept_.emplace(id, connection);
   if (is_full) {
     ++refused_;
     if (login_budget_ != nullptr) {
@@ -114,6 +115,7 @@ Connection* ConnectionSet::find_replaceable() const {
 }
 
 void ConnectionSet::remove(const Connection& connection) {
+  swept_.erase(connection.id());
   connections_.erase(connection.id());
   if (open_gauge_ != nullptr) {
     open_gauge_->set(static_cast<int64_t>(connections_.size()));
@@ -167,7 +169,7 @@ void ConnectionSet::stop() {
 
 void ConnectionSet::start_sweeping() {
   const Duration pause =
-      sweep_.sweep_delay(sweep_interval(limits_.shortest_timeout), connections_.size());
+      sweep_.sweep_delay(sweep_interval(limits_.shortest_timeout), swept_.size());
   loop_.set_alarm(clock_.now(), pause, [self = weak_from_this()] {
     const std::shared_ptr<ConnectionSet> connection_set = self.lock();
     if (connection_set && !connection_set->stopped_) {
@@ -180,7 +182,7 @@ void ConnectionSet::start_sweeping() {
 void ConnectionSet::sweep() {
   on_sweep();
   const Instant now = clock_.now();
-  for (const std::shared_ptr<Connection>& connection : sweep_.next(connections_)) {
+  for (const std::shared_ptr<Connection>& connection : sweep_.next(swept_)) {
     connection->on_sweep(now);
   }
 }

@@ -108,6 +108,10 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   // Queues a connection that has yielded. It continues after the connections that are already
   // queued.
   void enqueue(std::shared_ptr<Connection> connection);
+  void pause_sweeps(const Connection& connection) { swept_.erase(connection.id()); }
+  void resume_sweeps(const std::shared_ptr<Connection>& connection) {
+    swept_.emplace(connection->id(), connection);
+  }
   // Removes a closed connection from the server. It is destroyed when its pending callbacks have
   // released it.
   void remove(const Connection& connection);
@@ -132,6 +136,10 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   [[nodiscard]] uint64_t refused() const { return refused_; }
   // Returns the connections in the order in which they were accepted.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> connections() const;
+  // The connections that may have a request in progress or a running timeout, by id.
+  [[nodiscard]] const std::map<uint64_t, std::shared_ptr<Connection>>& swept() const {
+    return swept_;
+  }
   [[nodiscard]] const std::shared_ptr<ByteBudget>& input_budget() const { return input_budget_; }
   [[nodiscard]] const std::shared_ptr<ByteBudget>& output_budget() const { return output_budget_; }
 
@@ -165,6 +173,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   IoThreads* io_threads_ = nullptr;
   TimeoutSweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by connection id
+  decltype(sweep_)::Connections swept_;
   uint64_t accepted_ = 0;
   uint64_t refused_ = 0;
 

@@ -51,6 +51,8 @@ class LoginState {
   [[nodiscard]] Instant checked_at() const { return checked_at_; }
   // Counts the rechecks that have found the user deleted, or one of its grants removed.
   [[nodiscard]] uint64_t revocations() const { return revocations_; }
+  // Grows whenever the client may have lost a right: by a revocation, a login or a logout.
+  [[nodiscard]] uint64_t rights_version() const { return revocations_ + login_generation_; }
   // Returns the logged-in user with its rights, or null if access control is off.
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }
   // True if access control is on, and the client has not logged in or its user was deleted.

@@ -353,6 +353,10 @@ void Connection::on_input_end() {
   process_requests();  // the commands that have arrived still get their replies
 }
 
+bool Connection::has_timeouts() const {
+  return in_flight() > 0 || shared_->options.idle_timeout > Duration();
+}
+
 void Connection::check_timeouts(Instant now) {
   if (in_flight() > 0) {
     session_->on_sweep();

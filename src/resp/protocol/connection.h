@@ -213,6 +213,7 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool has_pending_responses() const override { return in_flight() > 0; }
   void on_input_end() override;
   void check_timeouts(Instant now) override;
+  [[nodiscard]] bool has_timeouts() const override;
   void on_drain() override;
   void on_closed() override;
   [[nodiscard]] InputBufferSizes input_buffer_sizes() override;

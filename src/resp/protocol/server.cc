@@ -103,6 +103,14 @@ std::vector<std::shared_ptr<Connection>> Server::all_connections() const {
   return all;
 }
 
+std::vector<std::shared_ptr<Connection>> Server::active_connections() const {
+  std::vector<std::shared_ptr<Connection>> active;
+  for (const auto& [id, connection] : shared_->swept()) {
+    active.push_back(std::static_pointer_cast<Connection>(connection));
+  }
+  return active;
+}
+
 size_t Server::connections() const { return shared_->size(); }
 uint64_t Server::accepted() const { return shared_->accepted(); }
 uint64_t Server::refused() const { return shared_->refused(); }

@@ -81,6 +81,8 @@ class Server {
   [[nodiscard]] size_t connections() const;
   // Returns the open connections, oldest first.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> all_connections() const;
+  // Like all_connections(), but leaves out most of those that have no command in progress.
+  [[nodiscard]] std::vector<std::shared_ptr<Connection>> active_connections() const;
   [[nodiscard]] uint64_t accepted() const;
   [[nodiscard]] uint64_t refused() const;
   [[nodiscard]] uint64_t received_bytes() const;

@@ -82,7 +82,7 @@ class RespServer : public ::testing::Test {
     connection->finish(ticket, [&](ReplyWriter& reply) { reply.simple(name); });
   }
   void sweep() {
-    for (const std::shared_ptr<Connection>& connection : server_->all_connections()) {
+    for (const std::shared_ptr<Connection>& connection : server_->active_connections()) {
       connection->on_sweep(clock_.now());
     }
   }
@@ -268,6 +268,28 @@ TEST_F(RespServer, a_command_must_arrive_in_time_and_an_idle_connection_ends) {
   clock_.advance(Duration::seconds(40));
   sweep();
   EXPECT_TRUE(idle.wire().closed);
+}
+
+TEST_F(RespServer, a_quiet_connection_is_not_checked_for_timeouts_until_it_reads_or_writes) {
+  open({});
+  TestPeer quiet(loop_, *server_);
+  TestPeer slow_sender(loop_, *server_);
+  TestPeer slow_reader(loop_, *server_);
+  TestPeer waiting(loop_, *server_);
+  waiting.say("later x\r\n");
+  sweep();
+  EXPECT_EQ(server_->active_connections().size(), 1u);
+  slow_sender.say("*1\r\n$4\r\nPI");
+  slow_reader.set_reading(false);
+  server_->all_connections()[2]->push([](ReplyWriter& reply) { reply.simple("news"); });
+  EXPECT_EQ(quiet.ask("a\r\n"), "+a\r\n");
+  sweep();
+  clock_.advance(Duration::seconds(61));
+  sweep();
+  EXPECT_TRUE(slow_sender.wire().closed);
+  EXPECT_TRUE(slow_reader.wire().closed);
+  EXPECT_FALSE(quiet.wire().closed);
+  EXPECT_EQ(server_->active_connections().size(), 1u);
 }
 
 TEST_F(RespServer, a_protocol_error_gets_a_reply_and_closes_the_connection) {

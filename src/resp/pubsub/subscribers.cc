@@ -424,7 +424,9 @@ void Subscribers::report_dropped(size_t count, std::string_view reason) const {
 
 void Subscribers::tick() {
   renew_keyspaces();
-  check_subscribers();
+  if (backend_.idle_timeout > Duration() || backend_.authenticator != nullptr) {
+    check_subscribers();
+  }
   has_timer_ = !keyspaces_.empty();
   if (has_timer_) {
     backend_.run_after(kRenewInterval, [this] { tick(); });
@@ -472,7 +474,8 @@ void Subscribers::check_subscribers() {
     login.recheck();
     const auto is_allowed = [&](const std::string& topic) { return may_subscribe(login, topic); };
     if (login.is_anonymous() || login.keyspace() != subscriber->keyspace() ||
-        !std::ranges::all_of(subscriber->topics(), is_allowed)) {
+        (subscriber->take_rights_change() &&
+         !std::ranges::all_of(subscriber->topics(), is_allowed))) {
       denied.emplace_back(subscriber->connection().shared_from_this(), subscriber);
     }
   }

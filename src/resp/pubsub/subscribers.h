@@ -23,6 +23,7 @@
 #include <set>
 #include <span>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/assert.h"
@@ -60,6 +61,10 @@ class Subscriber {
   [[nodiscard]] bool send(std::string_view topic, GroupId group, const kv::Change& message);
   // Forgets all topics and the pending command.
   void clear();
+  // Returns true if the client may have lost a right since the last call.
+  [[nodiscard]] bool take_rights_change() {
+    return std::exchange(rights_version_, login_.rights_version()) != login_.rights_version();
+  }
   // Wraps a callback so that it does nothing once the pending SUBSCRIBE or UNSUBSCRIBE has ended.
   // REQUIRES: state() is not kIdle.
   template <class F>
@@ -99,6 +104,7 @@ class Subscriber {
 
   Connection& connection_;
   LoginState& login_;
+  uint64_t rights_version_ = 0;
   State state_ = State::kIdle;
   kv::KeyspaceId keyspace_;
   Topics topics_;

@@ -255,11 +255,8 @@ void TrackingTable::stop(uint64_t connection) {
 void TrackingTable::tick() {
   has_timer_ = !trackers_.empty() || pending_starts_ > 0;
   if (has_timer_) {
-    for (const auto& [id, tracker] : trackers_) {
-      tracker.login().recheck();
-      if (tracker.has_lost_rights()) {
-        backend_.timer.defer([owner = tracker.connection().shared_from_this()] { owner->close(); });
-      }
+    if (backend_.authenticator != nullptr) {
+      recheck_rights();
     }
     backend_.run_after(kTrackingTick, [this] { tick(); });
     return;
@@ -267,6 +264,15 @@ void TrackingTable::tick() {
   ASSERT(readers_.empty() && broadcast_.empty(), "invariant 1: tracked keys need the change feed");
   for (const GroupId group : std::exchange(followed_, {})) {
     feed_.leave(group, *this);
+  }
+}
+
+void TrackingTable::recheck_rights() {
+  for (const auto& [id, tracker] : trackers_) {
+    tracker.login().recheck();
+    if (tracker.has_lost_rights()) {
+      backend_.timer.defer([owner = tracker.connection().shared_from_this()] { owner->close(); });
+    }
   }
 }
 

@@ -190,6 +190,7 @@ class TrackingTable final : private ChangeFeed::Listener {
   void flush_soon(uint64_t connection);
   void flush();
   void tick();
+  void recheck_rights();
 
   Backend& backend_;
   ChangeFeed& feed_;

@@ -243,8 +243,8 @@ void NodeMetricsSampler::sample_node_counts() {
     return;
   }
   const resp::Context& context = redis_->context();
-  const auto connections = context.server.all_connections();
-  counts.emplace_back("redis_clients", connections.size());
+  const auto connections = context.server.active_connections();
+  counts.emplace_back("redis_clients", context.server.connections());
   counts.emplace_back("redis_blocked", std::ranges::count_if(connections, [](const auto& each) {
                         return resp::client_of(*each).is_blocked();
                       }));
