@@ -48,6 +48,7 @@ class CacheFront {
   // serve it now.
   [[nodiscard]] virtual bool is_cached(LineId line) const = 0;
   [[nodiscard]] virtual NodeCacheStats stats() const = 0;
+  [[nodiscard]] virtual CacheTotals totals() const = 0;
 };
 
 }  // namespace quorate::coherence

@@ -72,6 +72,7 @@ CacheLine* CacheHolder::find_leased(const LineQuery& query, Instant now) {
 void CacheHolder::count_hit(CacheLine& line) {
   line.region->on_hit(line);
   ++line.region->counts.hits;
+  ++hits_;
   leases_[scopes_[line.scope.index].lease_index].renewals_left = kIdleRenewalsMax;
 }
 

@@ -95,7 +95,10 @@ class CacheHolder {
   // to serve it. So a read needs at most two rounds.
   [[nodiscard]] Miss register_miss(const LineQuery& query, ReaderId reader, Instant now);
   // Must be called once for each read that is not a hit, however many rounds it needs.
-  void count_miss(uint32_t region) { ++region_of(region).counts.misses; }
+  void count_miss(uint32_t region) {
+    ++region_of(region).counts.misses;
+    ++misses_;
+  }
   // Handles the response from the group leader `home`, and caches it if the response's header,
   // `fill`, allows that.
   [[nodiscard]] FillResult on_fill(RequestId request, NodeId home, const FillHeader& fill,
@@ -132,6 +135,7 @@ class CacheHolder {
   // Sets a region's size limits and eviction policy, and evicts entries that exceed the new limits.
   void set_region(uint32_t region, const RegionOptions& options);
   [[nodiscard]] std::map<uint32_t, RegionStats> stats(Instant now) const;
+  [[nodiscard]] CacheTotals totals() const { return {lines_.size(), hits_, misses_}; }
   // True if a response with this id is cached and may be served. Does not count as a read.
   [[nodiscard]] bool is_cached(LineId line, Instant now) const;
 
@@ -215,6 +219,8 @@ class CacheHolder {
   std::unordered_map<LineId, RequestId, LineHash> inflight_by_line_;
   RequestId next_request_ = 1;
   ReaderId newest_reader_ = 0;
+  uint64_t hits_ = 0;
+  uint64_t misses_ = 0;
 };
 
 }  // namespace quorate::coherence

@@ -193,6 +193,16 @@ TEST(cache_holder, counts_the_cache_lines_that_may_be_served) {
   EXPECT_EQ(line.holder.stats(line.now).at(0).entries, 1u);
 }
 
+TEST(cache_holder, the_totals_cover_all_regions) {
+  OneLine line('S');
+  line.holder.count_miss(1);
+  line.holder.count_miss(2);
+  const RegionStats first = line.holder.stats(line.now).at(0);
+  EXPECT_EQ(line.holder.totals().entries, 1u);
+  EXPECT_EQ(line.holder.totals().hits, first.hits);
+  EXPECT_EQ(line.holder.totals().misses, first.misses + 2);
+}
+
 TEST(cache_holder, read_and_invalidation_messages_are_counted_per_cache_region) {
   OneLine line('S');
   const auto messages = [&line](uint32_t region) {

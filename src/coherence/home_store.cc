@@ -551,6 +551,7 @@ HomeStore::Item& HomeStore::find_or_add_item(GroupId group, const HomeRequest& r
 // ---- accounting and eviction --------------------------------------------------------------------
 
 void HomeStore::add_to_region(Item& item) {
+  ++entry_count_;
   RegionUsage& usage = usage_of(item.region_number);
   if (!item.is_dirty) {
     usage.clean.on_insert(item);
@@ -575,6 +576,7 @@ void HomeStore::add_to_region(Item& item) {
 // Removes the item from its region's counts and from its eviction or dirty queue. Must be called
 // before the item's value or state changes, and before it is erased.
 void HomeStore::remove_from_region(Item& item) {
+  --entry_count_;
   RegionUsage& usage = usage_of(item.region_number);
   if (!item.is_dirty) {
     usage.clean.on_remove(item);

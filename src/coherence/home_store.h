@@ -216,6 +216,7 @@ class HomeStore {
   [[nodiscard]] uint64_t unsaved_count() const { return dirty_count_ + orphans_.size(); }
   [[nodiscard]] uint64_t lost_writes() const { return lost_writes_; }
 
+  [[nodiscard]] uint64_t entry_count() const { return entry_count_; }
   // Adds this store's counts to the statistics of each region.
   void add_stats(std::map<uint32_t, RegionStats>& stats) const;
 
@@ -297,6 +298,7 @@ class HomeStore {
 
   std::map<GroupId, Group> groups_;
   std::map<uint32_t, RegionUsage> region_usage_;
+  uint64_t entry_count_ = 0;          // items in all regions
   uint64_t dirty_count_ = 0;          // dirty items in all regions
   uint64_t lost_writes_ = 0;          // number of lost writes
   uint64_t transferring_groups_ = 0;  // number of groups that are preparing a leadership transfer

@@ -40,6 +40,11 @@ class HomeStoreTest : public ::testing::Test {
   RegionStats stats() {
     std::map<uint32_t, RegionStats> all;
     store.add_stats(all);
+    uint64_t entries = 0;
+    for (const auto& [number, region] : all) {
+      entries += region.entries;
+    }
+    EXPECT_EQ(store.entry_count(), entries);
     return all[7];
   }
 

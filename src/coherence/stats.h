@@ -47,6 +47,14 @@ struct HomeStats {
   Duration longest_wait = {};   // an upper bound on how long any write waited for a node
 };
 
+// Sums over all regions, which are available without a walk over them.
+struct CacheTotals {
+  uint64_t entries = 0;
+  uint64_t hits = 0;
+  uint64_t misses = 0;
+  uint64_t delayed_writes = 0;
+};
+
 struct NodeCacheStats {
   std::map<uint32_t, RegionStats> regions;
   HomeStats home;

@@ -389,6 +389,14 @@ void CacheProtocol::send_invalidations() {
   }
 }
 
+coherence::CacheTotals CacheProtocol::totals() const {
+  const coherence::CacheLockGuard lock(settings_.mutex);
+  coherence::CacheTotals totals = holder_.totals();
+  totals.entries += home_calls_.store().entry_count();
+  totals.delayed_writes = home_.stats().delayed_writes;
+  return totals;
+}
+
 coherence::NodeCacheStats CacheProtocol::stats() const {
   coherence::NodeCacheStats stats;
   {

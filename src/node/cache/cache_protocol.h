@@ -74,6 +74,7 @@ class CacheProtocol final : public coherence::CacheFront {
     return holder_.is_cached(line, host_.now());
   }
   [[nodiscard]] coherence::NodeCacheStats stats() const override;
+  [[nodiscard]] coherence::CacheTotals totals() const override;
 
   // ---- for the node ---------------------------------------------------------------------------
   [[nodiscard]] bool is_enabled() const { return settings_.is_enabled; }

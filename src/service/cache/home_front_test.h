@@ -123,6 +123,7 @@ class HomeFront final : public coherence::CacheFront {
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
   bool is_cached(coherence::LineId) const override { return false; }
   coherence::NodeCacheStats stats() const override { return {}; }
+  coherence::CacheTotals totals() const override { return {}; }
 
  private:
   struct WaitingCall {

@@ -144,6 +144,7 @@ class Cluster final : public Proposer, public coherence::CacheFront {
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
   [[nodiscard]] bool is_cached(LineId) const override { return false; }
   [[nodiscard]] coherence::NodeCacheStats stats() const override { return {}; }
+  [[nodiscard]] coherence::CacheTotals totals() const override { return {}; }
 
   std::unique_ptr<AnyMachine> machine = make_machine_adapter<kv::State>();
   std::vector<LineId> through_front;

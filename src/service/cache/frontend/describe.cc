@@ -14,17 +14,11 @@ ServiceInfo describe_cache() {
   ServiceInfo info = describe_verbs<cache::Verbs>();
   info.make = make_machine<coherence::State>;
   info.cache_console_summary = [](const coherence::CacheFront& front) -> ConsoleSummary {
-    const coherence::NodeCacheStats node = front.stats();
-    coherence::RegionStats sum;
-    for (const auto& [region, stats] : node.regions) {
-      sum.entries += stats.entries;
-      sum.hits += stats.hits;
-      sum.misses += stats.misses;
-    }
+    const coherence::CacheTotals sum = front.totals();
     return {{{"entries", sum.entries},
              {"hits", sum.hits},
              {"misses", sum.misses},
-             {"delayed_writes", node.home.delayed_writes}}};
+             {"delayed_writes", sum.delayed_writes}}};
   };
   return info;
 }
