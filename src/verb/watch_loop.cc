@@ -9,6 +9,8 @@ namespace quorate::verb {
 namespace {
 
 constexpr Duration kWatchCheckInterval = Duration::seconds(1);
+// A heartbeat takes some microseconds, so this many keep idle watches below 1 % of a core.
+constexpr size_t kWatchesPerCheck = 500;
 // How often to retry a client with a full output buffer, if its connection cannot signal when there
 // is space again.
 constexpr Duration kOutputFullRetryInterval = Duration::millis(20);
@@ -28,8 +30,12 @@ Watch::Watch(const std::vector<GroupId>& groups, std::shared_ptr<WatchClient> cl
   }
 }
 
-WatchLoop::WatchLoop(Proposer& proposer, ServiceId service, Duration heartbeat_interval)
-    : proposer_(proposer), service_(service), heartbeat_interval_(heartbeat_interval) {}
+WatchLoop::WatchLoop(Proposer& proposer, ServiceId service, Duration heartbeat_interval,
+                     ChangeScanner scanner)
+    : proposer_(proposer),
+      service_(service),
+      heartbeat_interval_(heartbeat_interval),
+      scanner_(std::move(scanner)) {}
 
 WatchLoop::~WatchLoop() {
   if (last_id_ != 0) {
@@ -38,7 +44,7 @@ WatchLoop::~WatchLoop() {
 }
 
 Status WatchLoop::admit() const {
-  // Disconnected clients are removed only once a second, so they may still be in the map.
+  // Disconnected clients are removed only once in a round, so they may still be in the map.
   const auto is_in_use = [](const auto& each) {
     return each.second->phase_ == Watch::Phase::kStarting ||
            !each.second->client_->is_disconnected();
@@ -65,10 +71,6 @@ uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
 // applied entries while the watch was starting.
 void WatchLoop::begin(Watch& watch) {
   watch.phase_ = Watch::Phase::kRunning;
-  for (size_t group_index = 0; group_index < watch.schedules_.size(); ++group_index) {
-    followers_[watch.schedules_[group_index].group].push_back(
-        {watch.weak_from_this(), group_index});
-  }
   resume_all(watch);
 }
 
@@ -158,17 +160,10 @@ void WatchLoop::poll(Instant now) {
     check_at_ = now + kWatchCheckInterval;
     heartbeat_at_ = now + heartbeat_interval_;
   } else if (now >= check_at_) {
-    check_all();
+    check_some();
   }
   for (const GroupId group : std::exchange(changed_, {})) {
-    std::erase_if(followers_[group], [this](const WatchGroupKey& key) {
-      const std::shared_ptr<Watch> watch = key.watch.lock();
-      if (watch != nullptr) {
-        watch->set_stale(key.number, true);
-        resume(*watch, key.number);
-      }
-      return watch == nullptr;
-    });
+    resume_followers(group);
   }
   while (!timers_.empty() && timers_.begin()->first <= now) {
     const WatchGroupKey key = std::move(timers_.extract(timers_.begin()).mapped());
@@ -190,24 +185,68 @@ void WatchLoop::poll(Instant now) {
     followers_.clear();
     timers_.clear();
     check_at_ = heartbeat_at_ = Instant::never();
+    round_ = {};
   }
 }
 
-// The periodic check: removes disconnected clients, verifies rights and sends heartbeats. It also
-// wakes all watches, because two situations cause no wake-up of their own: a replica begins to
-// install a snapshot, or a client stops reading in the middle of a large event.
-void WatchLoop::check_all() {
-  check_at_ = now_ + kWatchCheckInterval;
-  const bool is_heartbeat = now_ >= heartbeat_at_;
-  if (is_heartbeat) {
+void WatchLoop::resume_followers(GroupId group) {
+  const LocalReadView& view = replica_of(group);
+  std::erase_if(followers_[group], [&](const WatchGroupKey& key) {
+    const std::shared_ptr<Watch> watch = key.watch.lock();
+    if (watch == nullptr) {
+      return true;
+    }
+    watch->set_stale(key.number, true);
+    if (watch->try_park(key.number, view)) {
+      watch->schedules_[key.number].is_following = false;
+      return true;
+    }
+    resume(*watch, key.number);
+    return false;
+  });
+  if (scanner_) {
+    scanner_(group, view);
+  }
+}
+
+void WatchLoop::begin_round() {
+  auto checks = static_cast<int64_t>(1 + watches_.size() / kWatchesPerCheck);
+  if (heartbeat_interval_ != Duration()) {
+    checks = std::min(checks, heartbeat_interval_.millis() / kWatchCheckInterval.millis());
+  }
+  round_ = {.last_id = last_id_,
+            .watches_per_check = 1 + watches_.size() / static_cast<size_t>(checks),
+            .sends_heartbeats = now_ + kWatchCheckInterval * (checks - 1) >= heartbeat_at_};
+  if (round_.sends_heartbeats) {
     heartbeat_at_ = now_ + heartbeat_interval_;
   }
-  // The loop iterates over a copy, because it removes watches.
-  for (const auto& [id, watch] : std::map(watches_)) {
+}
+
+// The periodic check. It also makes up for two situations that cause no wake-up of their own: a
+// replica begins to install a snapshot, or a client stops reading in the middle of a large event.
+void WatchLoop::check_some() {
+  check_at_ = now_ + kWatchCheckInterval;
+  if (const auto next = watches_.lower_bound(round_.next_id);
+      next == watches_.end() || next->first > round_.last_id) {
+    begin_round();
+  }
+  std::vector<std::shared_ptr<Watch>> batch;  // a copy, because the checks remove watches
+  for (auto at = watches_.lower_bound(round_.next_id);
+       at != watches_.end() && batch.size() < round_.watches_per_check; ++at) {
+    batch.push_back(at->second);
+    round_.next_id = at->first + 1;
+  }
+  for (const std::shared_ptr<Watch>& watch : batch) {
     if (watch->phase_ != Watch::Phase::kStarting && watch->client_->is_disconnected()) {
-      stop(id);
-    } else if (may_send(*watch) && is_heartbeat) {
-      watch->client_->on_heartbeat();
+      stop(watch->id_);
+    } else if (may_send(*watch)) {
+      watch->on_check();
+      if (round_.sends_heartbeats) {
+        watch->client_->on_heartbeat();
+      }
+    }
+    if (watch->client_->has_backlog()) {
+      resume(*watch, 0);
     }
   }
   for (const auto& [group, keys] : followers_) {
@@ -218,6 +257,10 @@ void WatchLoop::check_all() {
 void WatchLoop::poll_group(Watch& watch, size_t group_index) {
   WatchClient& client = *watch.client_;
   charge(kWatchCheckCostBytes);
+  if (Watch::Schedule& schedule = watch.schedules_[group_index]; !schedule.is_following) {
+    schedule.is_following = true;
+    followers_[schedule.group].push_back({watch.weak_from_this(), group_index});
+  }
   if (client.has_backlog()) {
     charge(client.send_backlog(bytes_left_, now_));
     // The backlog is the unsent rest of a large event. The watch's other groups are skipped while

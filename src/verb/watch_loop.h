@@ -10,8 +10,12 @@
 //   - a client with a full output buffer has read something, or
 //   - a time that the watch has requested is reached, for example to query a leader.
 //
-// A turn without changes is harmless, so a place does not record why it waits. Once a second, the
-// loop checks each client's rights, removes disconnected clients, and gives every place a turn.
+// A turn without changes is harmless, so a place does not record why it waits. A service that can
+// tell which places an entry concerns may "park" the others. New entries then cost them nothing.
+//
+// Once a second, the loop gives a turn to every place that is not parked. It also checks some
+// hundred watches: it verifies their rights, sends heartbeats and removes disconnected clients. A
+// "round" is one such pass over all watches.
 //
 // Invariants:
 //   1. The current rights of the client are checked before a change is sent.
@@ -80,6 +84,13 @@ class Watch : public std::enable_shared_from_this<Watch> {
   // for the next call, or Instant::never() to wait for an event such as a new log entry.
   [[nodiscard]] virtual Instant advance(size_t group_index, const LocalReadView& view,
                                         Instant now) = 0;
+  // Called when the group has changed, before the loop's ChangeScanner. If it returns true, the
+  // group's entries give this watch no turns until the service calls WatchLoop::resume().
+  [[nodiscard]] virtual bool try_park(size_t /*group_index*/, const LocalReadView&) {
+    return false;
+  }
+  // Called once in each round, before a heartbeat.
+  virtual void on_check() {}
 
  protected:
   // For a group without a local replica: returns true if the group may have changed since the last
@@ -92,7 +103,8 @@ class Watch : public std::enable_shared_from_this<Watch> {
   enum class Phase : uint8_t { kStarting, kRunning, kOver };
   struct Schedule {
     GroupId group = {};
-    bool is_ready = false;  // true while this group of the watch is queued in WatchLoop::ready_
+    bool is_ready = false;      // true while this group of the watch is queued in WatchLoop::ready_
+    bool is_following = false;  // true while it is in WatchLoop::followers_
     bool is_stale = true;
     Instant at = Instant::never();  // the earliest time for which a call of advance() is planned
   };
@@ -106,8 +118,13 @@ class Watch : public std::enable_shared_from_this<Watch> {
 
 class WatchLoop final : public Polled, private AppliedListener {
  public:
-  // The heartbeat interval must be a multiple of a second.
-  WatchLoop(Proposer& proposer, ServiceId service, Duration heartbeat_interval);
+  // Called when a watched group may have changed. It must resume the parked watches that need it.
+  using ChangeScanner = UniqueFunction<void(GroupId, const LocalReadView&)>;
+
+  // Clients may rely on `heartbeat_interval`, which must be a multiple of a second. If it is zero,
+  // they get a heartbeat in each round, and so less often if there are thousands of watches.
+  WatchLoop(Proposer& proposer, ServiceId service, Duration heartbeat_interval,
+            ChangeScanner scanner = nullptr);
   ~WatchLoop() override;
   WatchLoop(const WatchLoop&) = delete;
   WatchLoop& operator=(const WatchLoop&) = delete;
@@ -146,7 +163,9 @@ class WatchLoop final : public Polled, private AppliedListener {
   };
 
   void on_applied(GroupId group) override;
-  void check_all();
+  void resume_followers(GroupId group);
+  void begin_round();
+  void check_some();
   void resume_all(Watch& watch);
   void resume_at(Watch& watch, size_t group_index, Instant when);
   void poll_group(Watch& watch, size_t group_index);
@@ -157,6 +176,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   Proposer& proposer_;
   const ServiceId service_;
   const Duration heartbeat_interval_;
+  ChangeScanner scanner_;
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<Watch>> watches_;
   std::map<GroupId, std::vector<WatchGroupKey>> followers_;
@@ -173,6 +193,13 @@ class WatchLoop final : public Polled, private AppliedListener {
   // The next periodic check and heartbeat. Both are Instant::never() while there are no watches.
   Instant check_at_ = Instant::never();
   Instant heartbeat_at_ = Instant::never();
+  struct Round {
+    uint64_t next_id = 1;
+    uint64_t last_id = 0;
+    size_t watches_per_check = 0;
+    bool sends_heartbeats = false;
+  };
+  Round round_;
 };
 
 }  // namespace quorate::verb

@@ -89,9 +89,16 @@ class Watches::PrefixWatch final : public Watch {
         spec_(std::move(spec)),
         sink_(*sink),
         sources_(groups.size()),
-        groups_starting_(groups.size()) {}
+        groups_starting_(groups.size()) {
+    for (size_t group_index = 0; group_index < groups.size(); ++group_index) {
+      sources_[group_index].scan = &owner.scans_[groups[group_index]];
+    }
+  }
+  ~PrefixWatch() override { std::ranges::for_each(sources_, &GroupPollState::unpark); }
 
   void query_start_revision(size_t group_index);
+  // REQUIRES: the watch is parked in this group.
+  void wake(size_t group_index);
 
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return kv::permit(caller, Changes{.keyspace = spec_.keyspace, .prefix = spec_.prefix});
@@ -99,9 +106,19 @@ class Watches::PrefixWatch final : public Watch {
   [[nodiscard]] bool has_changes(size_t group_index, const LocalReadView& view) const override;
   [[nodiscard]] Instant advance(size_t group_index, const LocalReadView& view,
                                 Instant now) override;
+  [[nodiscard]] bool try_park(size_t group_index, const LocalReadView& view) override;
+  void on_check() override;
 
  private:
   struct GroupPollState {
+    void unpark() {
+      if (parked.has_value()) {
+        scan->parked.erase(*std::exchange(parked, std::nullopt));
+      }
+    }
+
+    GroupScan* scan = nullptr;
+    std::optional<GroupScan::Parked::iterator> parked;
     bool is_query_in_flight = false;  // a query to the leader is in flight
     bool is_dropped = false;
     Instant next_query_at = {};
@@ -109,6 +126,7 @@ class Watches::PrefixWatch final : public Watch {
 
   [[nodiscard]] Status set_start_revision(GroupRevision& at, const KeyspaceUsage& usage) const;
   [[nodiscard]] Changes next_page_query(size_t group_index) const;
+  void skip_scanned_changes();
   void query_leader(size_t group_index);
   void handle_page(size_t group_index, const Result<ChangeList>& list);
   void deliver_changes(size_t group_index, const ChangeList& list);
@@ -119,9 +137,15 @@ class Watches::PrefixWatch final : public Watch {
   const WatchSpec spec_;
   Sink& sink_;  // the base class owns it
   std::vector<GroupPollState> sources_;
-  size_t groups_starting_;  // groups that have not reported their revision yet
-  Status failure_;          // the error that prevents the watch from starting
+  size_t groups_starting_;            // groups that have not reported their revision yet
+  Status failure_;                    // the error that prevents the watch from starting
+  bool has_unreported_page_ = false;  // a position has advanced since the last on_page()
 };
+
+Watches::Watches(Api& api, Duration heartbeat_interval)
+    : api_(api),
+      loop_(api.proposer(), ServiceId::kKv, heartbeat_interval,
+            [this](GroupId group, const LocalReadView& view) { scans_[group].scan(view); }) {}
 
 std::string Watches::Sink::cursor() const {
   std::string text;
@@ -232,7 +256,8 @@ Status Watches::PrefixWatch::set_start_revision(GroupRevision& at,
 bool Watches::PrefixWatch::has_changes(size_t group_index, const LocalReadView& view) const {
   const State* const state = machine_cast<State>(view.machine);
   const Revision after = sink_.positions_[group_index].after;
-  return !sources_[group_index].is_query_in_flight && !sources_[group_index].is_dropped &&
+  const GroupPollState& source = sources_[group_index];
+  return !source.parked.has_value() && !source.is_query_in_flight && !source.is_dropped &&
          (state == nullptr ? is_stale(group_index)
                            : state->revision() > after ||
                                  (state->revision() == after && state->is_dropped(spec_.keyspace)));
@@ -304,6 +329,8 @@ void Watches::PrefixWatch::deliver_changes(size_t group_index, const ChangeList&
   GroupRevision& at = sink_.positions_[group_index];
   ASSERT(list.through >= at.after);
   if (list.through != at.after) {
+    skip_scanned_changes();
+    has_unreported_page_ = false;
     for (const Change& change : list.changes) {
       loop_.charge(kChangeBytes + change.key.size() + change.value.size() + change.previous.size());
       at.after = change.revision;
@@ -324,6 +351,91 @@ void Watches::PrefixWatch::on_keyspace_dropped(size_t group_index) {
   if (std::all_of(sources_.begin(), sources_.end(),
                   [](const GroupPollState& source) { return source.is_dropped; })) {
     loop_.end(*this, Status(Reason::kKeyspaceDropped));
+  }
+}
+
+// ---- parking ------------------------------------------------------------------------------------
+
+// The history has no change for the end of a keyspace's removal, so a watch of a dropped keyspace
+// must look at every entry.
+bool Watches::PrefixWatch::try_park(size_t group_index, const LocalReadView& view) {
+  const State* const state = machine_cast<State>(view.machine);
+  GroupPollState& source = sources_[group_index];
+  if (!source.parked.has_value() && !source.is_query_in_flight && state != nullptr &&
+      state->is_live(spec_.keyspace) &&
+      sink_.positions_[group_index].after >= source.scan->through) {
+    source.parked =
+        source.scan->parked.insert({{spec_.keyspace, spec_.prefix}, {this, group_index}});
+  }
+  return source.parked.has_value();
+}
+
+void Watches::PrefixWatch::wake(size_t group_index) {
+  skip_scanned_changes();
+  sources_[group_index].unpark();
+  loop_.resume(*this, group_index);
+}
+
+void Watches::PrefixWatch::on_check() {
+  skip_scanned_changes();
+  if (std::exchange(has_unreported_page_, false)) {
+    sink_.on_page(0);
+  }
+}
+
+void Watches::PrefixWatch::skip_scanned_changes() {
+  for (size_t group_index = 0; group_index < sources_.size(); ++group_index) {
+    const GroupPollState& source = sources_[group_index];
+    Revision& after = sink_.positions_[group_index].after;
+    if (source.parked.has_value() && after < source.scan->through) {
+      after = source.scan->through;
+      has_unreported_page_ = true;
+    }
+  }
+}
+
+void Watches::GroupScan::scan(const LocalReadView& view) {
+  const State* const state = machine_cast<State>(view.machine);
+  if (state == nullptr) {
+    return wake_all();
+  }
+  if (through < state->history().begin() || through > state->revision()) {
+    wake_all();
+  } else if (!parked.empty()) {
+    (void)state->history().visit(through, [this](const ChangeHistory::Entry& entry) {
+      if (entry.change.kind <= Change::Kind::kExpire) {
+        wake_matching(entry.keyspace, entry.change.key);
+      } else if (entry.change.kind != Change::Kind::kTouch) {
+        wake_all();  // the other kinds are rare, and may concern a whole keyspace
+      }
+      through = entry.change.revision;
+      return !parked.empty();
+    });
+  }
+  through = state->revision();
+}
+
+// If the nearest prefix before the key does not match, all matching prefixes are within the part
+// that the two have in common.
+void Watches::GroupScan::wake_matching(KeyspaceId keyspace, std::string_view key) {
+  for (;;) {
+    auto nearest = parked.upper_bound({keyspace, key});
+    if (nearest == parked.begin() || (--nearest)->first.first != keyspace) {
+      return;
+    }
+    const std::string_view prefix = nearest->first.second;
+    if (key.starts_with(prefix)) {
+      nearest->second.first->wake(nearest->second.second);
+    } else {
+      key = {key.begin(), std::ranges::mismatch(key, prefix).in1};
+    }
+  }
+}
+
+void Watches::GroupScan::wake_all() {
+  while (!parked.empty()) {
+    const auto [watch, group_index] = parked.begin()->second;
+    watch->wake(group_index);
   }
 }
 

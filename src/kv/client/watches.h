@@ -15,16 +15,22 @@
 //      more than it can buffer.
 //   4. A watch ends when its keyspace is dropped. Its cursors are not valid for a new keyspace
 //      with the same name.
+//   5. A watch that is parked in a group has no change there up to GroupScan::through.
+//
+// A watch that has caught up with a local replica is parked. One scan of each new change finds the
+// parked watches with a matching prefix, so the cost of a write does not depend on the others.
 //
 // A WatchLoop (verb/watch_loop.h) schedules the deliveries. The code that owns this object must
 // poll loop().
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "kv/client/api.h"
@@ -58,7 +64,8 @@ class Watches {
     // does not receive this change again. The views in `change` are only valid during the call.
     virtual void on_change(GroupId group, const Change& change) = 0;
     // Called after each page of changes, with the number that matched the watch. The cursor has
-    // advanced to the end of the page, even if that number is 0.
+    // advanced to the end of the page, even if that number is 0. Pages without a match may be
+    // reported as late as the next heartbeat.
     virtual void on_page(size_t /*changes*/) {}
 
     [[nodiscard]] const Positions& positions() const { return positions_; }
@@ -72,8 +79,8 @@ class Watches {
     Positions positions_;
   };
 
-  explicit Watches(Api& api, Duration heartbeat_interval = Duration::seconds(1))
-      : api_(api), loop_(api.proposer(), ServiceId::kKv, heartbeat_interval) {}
+  // See WatchLoop for `heartbeat_interval`.
+  explicit Watches(Api& api, Duration heartbeat_interval = {});
 
   // Checks a client's request: the prefix, the rights, the number of watches and the cursor. A
   // cursor has one revision per Raft group. If all keys with the prefix live in one group, the
@@ -87,8 +94,21 @@ class Watches {
 
  private:
   class PrefixWatch;
+  struct GroupScan {
+    // The values are a watch and the index of the group within that watch.
+    using Parked =
+        std::multimap<std::pair<KeyspaceId, std::string_view>, std::pair<PrefixWatch*, size_t>>;
+
+    void scan(const LocalReadView& view);
+    void wake_matching(KeyspaceId keyspace, std::string_view key);
+    void wake_all();
+
+    Parked parked;  // by keyspace and prefix
+    Revision through;
+  };
 
   Api& api_;
+  std::map<GroupId, GroupScan> scans_;  // outlives the watches in loop_
   WatchLoop loop_;
 };
 

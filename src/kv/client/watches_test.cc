@@ -34,6 +34,7 @@ class Notes final : public Watches::Sink {
     event_lines.push_back(text);
   }
   void on_page(size_t changes) override {
+    ++pages;
     batch_max = std::max(batch_max, changes);
     positions = Sink::positions();
   }
@@ -51,6 +52,7 @@ class Notes final : public Watches::Sink {
   bool announces_room = true;
   const Caller* identity = nullptr;
   size_t heartbeats = 0;
+  size_t pages = 0;
   bool room = true;
   bool left = false;
   Positions positions;
@@ -334,6 +336,64 @@ TEST(watches, quiet_and_stalled_watches_cost_one_poll_a_second) {
   wakes = 0;
   stalled->make_room();
   EXPECT_GT(wakes, 0u);
+}
+
+TEST_P(WatchesTest, a_change_reaches_each_watch_with_a_prefix_of_its_key) {
+  const Lines prefixes = {"", "{a}", "{a}1", "{a}1", "{a}11", "{a}12", "{a}123", "{a}2", "{b}"};
+  std::vector<std::shared_ptr<Notes>> all;
+  for (const std::string& prefix : prefixes) {
+    all.push_back(watch(prefix));
+  }
+  poll();
+  for (const std::string key : {"{a}12", "{a}13", "{a}0", "{a}1234", "{c}", "{a}"}) {
+    put(key, "1");
+    poll();
+    for (size_t at = 0; at < all.size(); ++at) {
+      EXPECT_EQ(std::exchange(all[at]->event_lines, {}),
+                key.starts_with(prefixes[at]) ? Lines{key + "=1"} : Lines{})
+          << prefixes[at];
+    }
+  }
+}
+
+TEST(watches, a_write_gives_no_turn_to_other_watches_but_their_cursors_advance) {
+  Cluster cluster{{.history_bytes_max = 4'096}};
+  Api api{cluster};
+  Watches watches{api};
+  const auto notes = std::make_shared<Notes>();
+  watches.start({.prefix = "{a}quiet"}, notes);
+  Instant now;
+  const auto write = [&](std::string_view key) {
+    run(watches, now, {});
+    api.write(Put{.key = key, .value = std::string(1'000, 'x')}, {}, [](const auto&...) {});
+    cluster.notify();
+    run(watches, now, {});
+  };
+  for (int number = 0; number < 40; ++number) {
+    write("{a}busy");
+  }
+  EXPECT_EQ(notes->pages, 0u);
+  run(watches, now, Duration::seconds(1));
+  EXPECT_EQ(notes->positions.front().after, Revision(40));
+  write("{a}quiet");
+  EXPECT_EQ(notes->event_lines.size(), 1u);
+}
+
+TEST(watches, thousands_of_watches_share_a_budget_for_heartbeats_unless_an_interval_is_promised) {
+  for (const int64_t interval : {0, 5}) {
+    Cluster cluster;
+    Api api{cluster};
+    Watches watches{api, Duration::seconds(interval)};
+    std::vector<std::shared_ptr<Notes>> crowd;
+    for (int number = 0; number < 4'900; ++number) {
+      watches.start({.prefix = "{a}"}, crowd.emplace_back(std::make_shared<Notes>()));
+    }
+    Instant now;
+    run(watches, now, Duration::seconds(20));
+    for (const std::shared_ptr<Notes>& notes : crowd) {
+      ASSERT_EQ(notes->heartbeats, interval == 0 ? 2u : 4u);
+    }
+  }
 }
 
 INSTANTIATE_TEST_SUITE_P(replica, WatchesTest, ::testing::Values(true, false),

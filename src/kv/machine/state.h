@@ -122,6 +122,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] const FenceTotals& fences() const { return keyspaces_.fences(); }
   // True if the keyspace was dropped and its last key is gone.
   [[nodiscard]] bool is_dropped(KeyspaceId keyspace) const { return queries_.is_dropped(keyspace); }
+  // False from the moment that the keyspace is dropped, before its keys are removed.
+  [[nodiscard]] bool is_live(KeyspaceId keyspace) const { return keyspaces_.is_live(keyspace); }
 
   // Returns the time at which background work is next due. It is capped at the year 2262, so that
   // the time until then fits into a Duration.

@@ -703,7 +703,8 @@ AcceptResult limit(Client& client, Arguments arguments) {
 //   KV.WATCH PREFIX user: AFTER 1:204,2:77
 //     ready CURSOR                                                        the reply
 //     put | delete | expire  CURSOR key value version revision previous   for each change
-//     progress CURSOR                                                     after an idle second
+//     progress CURSOR                                                     after an idle second or
+//     more
 //
 // Events are pushes in RESP3. In RESP2 they are arrays, and the connection then accepts few other
 // commands, as after SUBSCRIBE. A client that resumes with its last cursor, on any node, receives
