@@ -594,11 +594,17 @@ void Api::query_group(GroupId group, const Verb& query, const ReadOptions& optio
 
 void Api::set_partitions(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
   if (!partitions.empty()) {
-    partitions_[keyspace] = partitions;
+    partitions_.resize(std::max<size_t>(partitions_.size(), keyspace.value() + 1));
+    partitions_[keyspace.value()] = &*layouts_.insert(partitions).first;
     if (keyspace.none()) {
       home_group_ = partitions.size() == 1 ? partitions.front() : GroupId();
     }
   }
+}
+
+const std::vector<GroupId>* Api::find_partitions(KeyspaceId keyspace) const {
+  const uint32_t parent = parent_keyspace(keyspace).value();
+  return parent < partitions_.size() ? partitions_[parent] : nullptr;
 }
 
 bool Api::has_absolute_expiry(const PutMany& command) {
@@ -624,7 +630,11 @@ void Api::send_control(GroupId group, const Command& command, const WriteOptions
     return done(status, {});
   }
   std::string body;
-  const uint8_t level = encode(command, body);
+  uint8_t level = encode(command, body);
+  // The form of a tombstone depends on the level of the group, which only a command can raise.
+  if (std::holds_alternative<DropKeyspace>(command)) {
+    level = std::max(level, proposer_.active_level());
+  }
   send<AdminResult>(group, {body, level}, options, std::move(done));
 }
 
@@ -636,8 +646,8 @@ GroupId Api::only_group_of(KeyspaceId keyspace) const {
   if (keyspace.none() && !home_group_.none()) {
     return home_group_;
   }
-  const auto found = partitions_.find(parent_keyspace(keyspace));
-  const size_t count = found == partitions_.end() ? proposer_.groups() : found->second.size();
+  const auto* const found = find_partitions(keyspace);
+  const size_t count = found == nullptr ? proposer_.groups() : found->size();
   if (count != 1) {
     return GroupId();
   }
@@ -646,19 +656,19 @@ GroupId Api::only_group_of(KeyspaceId keyspace) const {
 
 // Each partition of a keyspace owns one contiguous range of hash slots.
 GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
-  const auto found = partitions_.find(parent_keyspace(keyspace));
-  if (found == partitions_.end()) {
+  const auto* const found = find_partitions(keyspace);
+  if (found == nullptr) {
     return proposer_.group_of_slot(slot);
   }
-  return found->second[slot * found->second.size() / kSlots];
+  return (*found)[slot * found->size() / kSlots];
 }
 
 std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) const {
   if (has_complete_hash_tag(range.begin) && range.end == prefix_end(range.begin)) {
     return {group_of(keyspace, range.begin)};
   }
-  if (const auto found = partitions_.find(parent_keyspace(keyspace)); found != partitions_.end()) {
-    const std::set<GroupId> distinct(found->second.begin(), found->second.end());
+  if (const auto* const found = find_partitions(keyspace); found != nullptr) {
+    const std::set<GroupId> distinct(found->begin(), found->end());
     return {distinct.begin(), distinct.end()};
   }
   std::vector<GroupId> groups;
@@ -706,9 +716,8 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
 
 redis::ClientAccess Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                                    bool with_grants) const {
-  const auto found = partitions_.find(parent_keyspace(keyspace));
-  const auto shares =
-      found == partitions_.end() ? proposer_.groups() : static_cast<uint32_t>(found->second.size());
+  const auto* const found = find_partitions(keyspace);
+  const auto shares = found == nullptr ? proposer_.groups() : static_cast<uint32_t>(found->size());
   const uint32_t share = partition_of_slot(slot, shares);
   redis::ClientAccess access{.first_slot = first_slot_of(share, shares),
                              .end_slot = first_slot_of(share + 1, shares)};

@@ -17,6 +17,7 @@
 
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -449,8 +450,14 @@ class Api {
 
   [[nodiscard]] GroupId group_in(KeyspaceId keyspace, std::string_view key) const;
 
+  // Returns null if set_partitions() was not called for the keyspace.
+  [[nodiscard]] const std::vector<GroupId>* find_partitions(KeyspaceId keyspace) const;
+
   Proposer& proposer_;
-  std::map<KeyspaceId, std::vector<GroupId>> partitions_;
+  // The partitions by keyspace id. A dropped keyspace stays, because a late write must reach a
+  // group that rejects it. So keyspaces with the same partitions share one element of layouts_.
+  std::vector<const std::vector<GroupId>*> partitions_;
+  std::set<std::vector<GroupId>> layouts_;
   // The only group of the default keyspace, or zero if that keyspace has several partitions.
   GroupId home_group_;
   std::string scratch_;  // encoding buffer, reused to avoid allocations

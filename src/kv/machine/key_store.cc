@@ -535,6 +535,9 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
     keyspaces_.count_fence(key, sign);
     return true;
   }
+  if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kRemovedRecordName) {
+    return keyspaces_.restore_removed(parts.keyspace, record);
+  }
   if (parts.kind == RecordKind::kKeyspaceMeta) {
     return parts.name == kSettingsRecordName && keyspaces_.restore(parts.keyspace, record);
   }
@@ -610,7 +613,7 @@ void KeyStore::check_invariants() const {
         ++with_field_ttls;
       }
       recounted[parts.keyspace].add(usage_delta_of(parts.name, record, 1));
-    } else if (parts.kind == RecordKind::kKeyspaceMeta && !is_fence_watermark(parts)) {
+    } else if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kSettingsRecordName) {
       recounted.try_emplace(parts.keyspace);
     } else if (parts.kind == RecordKind::kIndex) {
       ASSERT(!indexes_.indexes_of(parts.keyspace).empty());

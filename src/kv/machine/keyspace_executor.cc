@@ -7,6 +7,11 @@
 #include "base/limits.h"
 
 namespace quorate::kv {
+namespace {
+
+constexpr uint8_t kRemovedBitmapLevel = 3;
+
+}  // namespace
 
 // A keyspace's settings are sent to each of its groups, repeatedly until all have responded. They
 // may thus arrive twice or out of order, and are ignored unless their revision is newer.
@@ -41,8 +46,7 @@ Answer KeyspaceExecutor::store_settings(KeyspaceId keyspace, const KeyspaceRecor
   return AdminResult{1};
 }
 
-// The record of a dropped keyspace stays as a permanent tombstone, which rejects writes that were
-// still in flight.
+// A dropped keyspace leaves a permanent tombstone, which rejects writes that were still in flight.
 Answer KeyspaceExecutor::run(const DropKeyspace& command, const ApplyContext&) {
   KeyspaceRecord record = keyspaces_.record(command.keyspace);
   if (record.drop_state != KeyspaceRecord::DropState::kNotDropped) {
@@ -98,7 +102,7 @@ Answer KeyspaceExecutor::run(const Cleanup& command, const ApplyContext& context
     const KeyspaceId keyspace = *needs_cleanup_.begin();
     const bool is_dropped =
         keyspaces_.record(keyspace).drop_state == KeyspaceRecord::DropState::kRemovalInProgress;
-    if (is_dropped ? clean_up_dropped(keyspace, items_left)
+    if (is_dropped ? clean_up_dropped(keyspace, context.level, items_left)
                    : indexes_.maintain(keyspace, context.at, items_left)) {
       needs_cleanup_.erase(keyspace);
     }
@@ -136,7 +140,7 @@ bool KeyspaceExecutor::clear_database(KeyspaceId keyspace, uint64_t& items_left)
 
 // Erases up to `items_left` records of a dropped keyspace. Returns true once the cleanup is
 // complete.
-bool KeyspaceExecutor::clean_up_dropped(KeyspaceId keyspace, uint64_t& items_left) {
+bool KeyspaceExecutor::clean_up_dropped(KeyspaceId keyspace, uint8_t level, uint64_t& items_left) {
   for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
     if (!clear_database(keyspace_of(keyspace, db), items_left)) {
       return false;
@@ -146,6 +150,10 @@ bool KeyspaceExecutor::clean_up_dropped(KeyspaceId keyspace, uint64_t& items_lef
     return false;  // updating the record below counts as a step
   }
   --items_left;
+  if (level >= kRemovedBitmapLevel) {
+    keyspaces_.mark_removed(keyspace);
+    return true;
+  }
   KeyspaceRecord record = keyspaces_.record(keyspace);
   record.drop_state = KeyspaceRecord::DropState::kRemoved;
   keyspaces_.put(keyspace, record);

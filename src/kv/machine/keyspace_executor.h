@@ -37,7 +37,7 @@ class KeyspaceExecutor {
 
  private:
   Answer store_settings(KeyspaceId keyspace, const KeyspaceRecord& record, uint64_t revision);
-  [[nodiscard]] bool clean_up_dropped(KeyspaceId keyspace, uint64_t& items_left);
+  [[nodiscard]] bool clean_up_dropped(KeyspaceId keyspace, uint8_t level, uint64_t& items_left);
   [[nodiscard]] bool clear_database(KeyspaceId keyspace, uint64_t& items_left);
   [[nodiscard]] std::set<KeyspaceId> keyspaces_with_work() const;
 

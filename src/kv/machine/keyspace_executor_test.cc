@@ -45,6 +45,35 @@ TEST_F(KeyspaceExecutorTest, a_dropped_keyspace_is_deleted_incrementally_but_kee
   EXPECT_EQ(keyspaces.record(kShop).drop_state, KeyspaceRecord::DropState::kRemoved);
 }
 
+TEST_F(KeyspaceExecutorTest, removed_keyspaces_share_one_record_from_format_level_3_on) {
+  const auto drop = [this](uint32_t first, uint32_t end) {
+    for (uint32_t id = first; id < end; ++id) {
+      EXPECT_EQ(steps_of(SetKeyspace{.keyspace = KeyspaceId(id), .revision = 1, .keys_max = 9}),
+                1u);
+      EXPECT_EQ(steps_of(DropKeyspace{KeyspaceId(id)}), 1u);
+      EXPECT_EQ(steps_of(Cleanup{1}), 1u);
+    }
+  };
+  context.level = 2;
+  drop(1, 4);
+  EXPECT_EQ(table.size(), 3u);
+  context.level = 3;
+  drop(1'000, 1'100);
+  EXPECT_EQ(table.size(), 5u);
+  for (const bool is_restored : {false, true}) {
+    SCOPED_TRACE(is_restored);
+    for (uint32_t id = 1; id < 3'000; ++id) {
+      const bool is_dropped = id < 4 || (id >= 1'000 && id < 1'100);
+      EXPECT_EQ(keyspaces.check_quota(keyspace_of(KeyspaceId(id), id % 2), 1, 1).ok(), !is_dropped);
+    }
+    EXPECT_EQ(steps_of(DropKeyspace{KeyspaceId(1'024)}), 0u);
+    keys.clear();
+    for (Table::Cursor at = table.first(); at.valid(); at.next()) {
+      EXPECT_TRUE(keys.update_derived_state(at.key(), at.record(), 1));
+    }
+  }
+}
+
 TEST_F(KeyspaceExecutorTest, dropping_a_keyspace_deletes_only_its_own_redis_databases) {
   const KeyspaceId own = keyspace_of(kShop, 15);
   const KeyspaceId neighbour = keyspace_of(kShop + 1, 1);

@@ -16,6 +16,9 @@ constexpr int64_t kEvictionLagKeys = 100'000;
 constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
 
 constexpr KeyspaceRecord kDefaultSpace;
+constexpr KeyspaceRecord kRemovedSpace{.drop_state = KeyspaceRecord::DropState::kRemoved};
+constexpr uint32_t kBitmapBytes = 128;
+constexpr uint32_t kKeyspacesPerBitmap = 8 * kBitmapBytes;
 
 bool defines_quota(const KeyspaceRecord& record) {
   return record.keys_max > 0 || record.bytes_max > 0;
@@ -60,6 +63,17 @@ void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& delta) {
       keyspaces_.erase(keyspace);
     }
   }
+  if (has_any_quota()) {
+    update_over_quota(parent_keyspace(keyspace));
+  }
+}
+
+void KeyspaceTable::update_over_quota(KeyspaceId parent) {
+  if (has_quota(parent) && is_over_quota(parent, quota_usage(parent))) {
+    over_quota_.insert(parent);
+  } else {
+    over_quota_.erase(parent);
+  }
 }
 
 void KeyspaceTable::count_bucket(std::string_view table_key, int64_t sign) {
@@ -97,26 +111,42 @@ bool KeyspaceTable::restore(KeyspaceId keyspace, std::string_view record) {
   return is_valid;
 }
 
-// Sets a keyspace's settings, and updates has_any_quota_. All keyspaces are scanned only when a
-// quota is removed. A scan on every call would make restoring many keyspaces take quadratic time.
+void KeyspaceTable::mark_removed(KeyspaceId keyspace) {
+  set_record(keyspace, kRemovedSpace);
+  keyspaces_.erase(keyspace);
+  table_.erase(keyspace_record_key(keyspace).view());
+  const uint32_t id = keyspace.value();
+  const uint32_t first = id - id % kKeyspacesPerBitmap;
+  removed_.resize(std::max<size_t>(removed_.size(), first / 8 + kBitmapBytes));
+  removed_[id / 8] = static_cast<char>(removed_[id / 8] | 1 << id % 8);
+  table_.put(TableKey(KeyspaceId(first), RecordKind::kKeyspaceMeta, kRemovedRecordName).view(),
+             std::string_view(removed_).substr(first / 8, kBitmapBytes));
+}
+
+bool KeyspaceTable::restore_removed(KeyspaceId first, std::string_view bitmap) {
+  if (first.value() % kKeyspacesPerBitmap != 0 || db_of(first) != 0 ||
+      bitmap.size() != kBitmapBytes) {
+    return false;
+  }
+  removed_.resize(std::max<size_t>(removed_.size(), first.value() / 8 + kBitmapBytes));
+  removed_.replace(first.value() / 8, kBitmapBytes, bitmap);
+  return true;
+}
+
 void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record) {
   KeyspaceState& state = keyspaces_[keyspace];
-  const bool had_quota = defines_quota(state.record);
+  quota_count_ += size_t{defines_quota(record)} - size_t{defines_quota(state.record)};
   state.has_record = true;
   state.record = record;
-  if (defines_quota(record)) {
-    has_any_quota_ = true;
-  } else if (had_quota) {
-    has_any_quota_ = std::any_of(keyspaces_.begin(), keyspaces_.end(), [](const auto& each) {
-      return defines_quota(each.second.record);
-    });
-  }
+  update_over_quota(keyspace);
 }
 
 void KeyspaceTable::clear() {
   keyspaces_.clear();
   bucket_bytes_.clear();
-  has_any_quota_ = false;
+  removed_.clear();
+  quota_count_ = 0;
+  over_quota_.clear();
   total_ = {};
   fences_ = {};
   evictable_bytes_ = 0;
@@ -124,7 +154,15 @@ void KeyspaceTable::clear() {
 
 const KeyspaceRecord& KeyspaceTable::record(KeyspaceId keyspace) const {
   const auto found = keyspaces_.find(parent_keyspace(keyspace));
-  return found == keyspaces_.end() ? kDefaultSpace : found->second.record;
+  if (found != keyspaces_.end()) {
+    return found->second.record;
+  }
+  return is_removed(parent_keyspace(keyspace)) ? kRemovedSpace : kDefaultSpace;
+}
+
+bool KeyspaceTable::is_removed(KeyspaceId parent) const {
+  const uint32_t id = parent.value();
+  return id / 8 < removed_.size() && (removed_[id / 8] >> id % 8 & 1) != 0;
 }
 
 Status KeyspaceTable::check_not_dropped(KeyspaceId keyspace) const {
@@ -158,7 +196,10 @@ Status KeyspaceTable::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t by
     }
   }
   const auto found = keyspaces_.find(parent_keyspace(keyspace));
-  if (found == keyspaces_.end() || !found->second.has_record) {
+  if (found == keyspaces_.end()) {
+    return check_not_dropped(keyspace);
+  }
+  if (!found->second.has_record) {
     return Status::success();
   }
   const KeyspaceRecord& quota = found->second.record;
@@ -257,7 +298,8 @@ void KeyspaceTable::prefetch() const {
 
 void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted) const {
   ASSERT(recounted.size() == keyspaces_.size());
-  bool found_quota = false;
+  size_t quota_count = 0;
+  std::set<KeyspaceId> over_quota;
   UsageDelta total;
   uint64_t evictable = 0;
   for (const auto& [keyspace, state] : keyspaces_) {
@@ -267,9 +309,15 @@ void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& rec
     ASSERT(state.has_record == table_.find(keyspace_record_key(keyspace).view()).has_value());
     ASSERT(record(keyspace).drop_state != KeyspaceRecord::DropState::kRemoved ||
            state.used.keys == 0);
-    found_quota = found_quota || defines_quota(state.record);
+    if (defines_quota(state.record)) {
+      ++quota_count;
+      if (is_over_quota(keyspace, quota_usage(keyspace))) {
+        over_quota.insert(keyspace);
+      }
+    }
   }
-  ASSERT(found_quota == has_any_quota_ && total == total_ && evictable == evictable_bytes());
+  ASSERT(quota_count == quota_count_ && over_quota == over_quota_);
+  ASSERT(total == total_ && evictable == evictable_bytes());
   FenceTotals fences;
   std::map<KeyspaceId, uint64_t> bucket_bytes;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {

@@ -10,6 +10,8 @@
 
 #include <cstdint>
 #include <map>
+#include <set>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -53,8 +55,11 @@ class KeyspaceTable {
     fences_.count_record(table_key, sign);
   }
   void put(KeyspaceId keyspace, const KeyspaceRecord& record);
-  // Loads a record from a snapshot. Returns false if it is malformed.
+  // Replaces the record of a dropped and empty keyspace by one bit.
+  void mark_removed(KeyspaceId keyspace);
+  // Both load a record from a snapshot, and return false if it is malformed.
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
+  [[nodiscard]] bool restore_removed(KeyspaceId first, std::string_view bitmap);
   void clear();
 
   // Returns the settings of a keyspace, or the defaults (live, no quota) if none are stored.
@@ -66,7 +71,8 @@ class KeyspaceTable {
   [[nodiscard]] Status check_not_dropped(KeyspaceId keyspace) const;
   // The keyspaces that were dropped, and still have records to remove.
   [[nodiscard]] std::vector<KeyspaceId> dropping_keyspaces() const;
-  [[nodiscard]] bool has_any_quota() const { return has_any_quota_; }
+  [[nodiscard]] bool has_any_quota() const { return quota_count_ > 0; }
+  [[nodiscard]] const std::set<KeyspaceId>& over_quota() const { return over_quota_; }
   [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
   // Checks that the keyspace was not dropped and can grow by `keys` keys and `bytes` bytes. Set
   // `has_grown` to check after a write, when the usage already includes the growth. The group's
@@ -109,6 +115,8 @@ class KeyspaceTable {
   };
 
   void set_record(KeyspaceId keyspace, const KeyspaceRecord& record);
+  void update_over_quota(KeyspaceId parent);
+  [[nodiscard]] bool is_removed(KeyspaceId parent) const;
   // Returns the part of `used` that the eviction policy of the keyspace `parent` may remove.
   [[nodiscard]] uint64_t evictable_part(KeyspaceId parent, const UsageDelta& used) const;
 
@@ -116,7 +124,9 @@ class KeyspaceTable {
   const EvictionState& eviction_;
   std::map<KeyspaceId, KeyspaceState> keyspaces_;
   std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
-  bool has_any_quota_ = false;
+  std::string removed_;     // the bitmaps of removed keyspaces, one after the other
+  size_t quota_count_ = 0;  // the number of keyspaces with a quota
+  std::set<KeyspaceId> over_quota_;
   // The sums over all keyspaces. A node polls them, so they must not need a walk.
   UsageDelta total_;
   FenceTotals fences_;

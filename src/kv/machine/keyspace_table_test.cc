@@ -45,6 +45,18 @@ TEST_F(KeyspaceTableTest, the_databases_share_the_quota_of_the_default_keyspace)
   EXPECT_EQ(keyspaces.check_quota(keyspace_of({}, 1), 1, 1).code(), Code::kQuotaExceeded);
 }
 
+TEST_F(KeyspaceTableTest, lists_the_keyspaces_that_are_over_their_quota) {
+  keyspaces.count(kShop, {.keys = 2, .bytes = 2});
+  keyspaces.put(kShop, {.keys_max = 1});
+  EXPECT_EQ(keyspaces.over_quota(), std::set{kShop});
+  keyspaces.count(kShop, {.keys = -1, .bytes = -1});
+  EXPECT_TRUE(keyspaces.over_quota().empty());
+  keyspaces.count(keyspace_of(kShop, 3), {.keys = 1, .bytes = 1});
+  EXPECT_EQ(keyspaces.over_quota(), std::set{kShop});
+  keyspaces.put(kShop, {});
+  EXPECT_TRUE(keyspaces.over_quota().empty());
+}
+
 TEST_F(KeyspaceTableTest, an_evicting_keyspace_may_exceed_its_quota_but_a_single_value_may_not) {
   keyspaces.put(kShop, {.bytes_max = 100});
   keyspaces.count(kShop, {.keys = 1, .bytes = 100});
@@ -60,6 +72,8 @@ TEST_F(KeyspaceTableTest, a_dropped_keyspace_refuses_writes_also_after_a_restore
   EXPECT_EQ(keyspaces.check_quota(kShop, 0, 0).code(), Code::kNotFound);
   EXPECT_EQ(keyspaces.dropping_keyspaces(), std::vector{kShop});
   EXPECT_FALSE(keyspaces.restore(KeyspaceId(8), "x"));
+  EXPECT_FALSE(keyspaces.restore_removed(KeyspaceId(1'024), "x"));
+  EXPECT_FALSE(keyspaces.restore_removed(KeyspaceId(8), std::string(128, 'x')));
 }
 
 }  // namespace

@@ -30,6 +30,10 @@
 //   flags  = bits 0-1  0 in use, 1 dropped and being emptied, 2 dropped and empty
 //            bit 2     the two compression fields are present
 //
+// kKeyspaceMeta (2), with the name "removed", under a keyspace whose id is a multiple of 1024: a
+// bitmap of the keyspaces from that id on that are dropped and empty. From format level 3 on, the
+// bit replaces the keyspace's settings.
+//
 // kKeyspaceMeta (2), with a name that begins with 0x00: the largest fencing token seen for a lock.
 // The rest of the name and the record are defined in verb/fence.h.
 //
@@ -433,6 +437,7 @@ struct KeyspaceRecord {
   uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
 };
 inline constexpr std::string_view kSettingsRecordName = "quota";
+inline constexpr std::string_view kRemovedRecordName = "removed";
 // The largest fencing token of each lock is stored in a record whose name begins with this byte.
 inline constexpr char kFenceTag = 0;
 inline constexpr uint8_t kHasCompressionSetting = 4;

@@ -986,9 +986,8 @@ bool RedisExecutor::must_evict(KeyspaceId parent) const {
 
 bool RedisExecutor::is_eviction_due() const {
   return bytes_over_goal() > 0 ||
-         (keys_.keyspaces().has_any_quota() &&
-          std::ranges::any_of(rows_.eviction().policies(),
-                              [this](const auto& it) { return must_evict(it.first); }));
+         std::ranges::any_of(keys_.keyspaces().over_quota(),
+                             [this](KeyspaceId parent) { return must_evict(parent); });
 }
 
 // Picks the keyspace to evict from, with a probability proportional to its evictable bytes.
@@ -1117,7 +1116,7 @@ ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeat
     }
     step.pause = std::min(step.pause, goal->end - now);
   }
-  for (const auto& [keyspace, policy] : rows_.eviction().policies()) {
+  for (const KeyspaceId keyspace : keys_.keyspaces().over_quota()) {
     if (step.command.empty() && must_evict(keyspace)) {
       step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
     }
