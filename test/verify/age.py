@@ -4,8 +4,9 @@
 docs/verify.md explains the method. The exit code is 1 if a cost has grown.
 """
 import argparse
+import dataclasses
+import json
 import pathlib
-import shlex
 import sys
 import tempfile
 import time
@@ -14,7 +15,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / "test/support")]
 
 from age_kinds import KINDS
-from age_run import FULL, RATIO_MAX, SHORT, compare, runs_of
+from age_run import FULL, RATIO_MAX, SHORT, Comparison, compare_all, runs_of
 from cluster import BINARY
 from verify import describe_machine, output_of
 from verify_report import new_figure, replace_section, table
@@ -66,39 +67,64 @@ def plot(comparisons, path):
     figure.savefig(path, metadata={"Date": None})
 
 
-def report_text(comparisons, image):
-    command = shlex.join(["./dev", "verify", "age", *sys.argv[1:]]).replace(" --publish", "")
+def report_text(comparisons, commands, image):
     return "\n".join([
-        verdict(comparisons) + "\n", f"- Command: `{command}`, on {time.strftime('%Y-%m-%d')}",
+        verdict(comparisons) + "\n", *(f"- Command: {command}" for command in commands),
         f"- Server: {output_of(BINARY, 'version')}", f"- Machine: {describe_machine()}\n",
         f"![The growth of each cost with the number of objects]({image})\n", table_of(comparisons)])
 
 
-def main():
+def parse_arguments():
     parser = argparse.ArgumentParser(prog="./dev verify age", description=__doc__)
     parser.add_argument("kinds", nargs="*", metavar="KIND",
                         help=", ".join(kind.name for kind in KINDS))
     parser.add_argument("--short", action="store_true", help="fewer objects, all in one cluster")
+    parser.add_argument("--merge", type=pathlib.Path, metavar="DIRECTORY",
+                        help="take the results of the other kinds from this earlier run")
     parser.add_argument("--publish", action="store_true", help="also write into docs/verify.md")
     arguments = parser.parse_args()
     if unknown := set(arguments.kinds) - {kind.name for kind in KINDS}:
         parser.error(f"unknown kinds: {', '.join(sorted(unknown))}")
+    return arguments
+
+
+def measure(arguments, results):
+    """Saves the results after each run, so that --merge can complete an interrupted command."""
+    saved = {"commands": [], "comparisons": []}
+    if arguments.merge:
+        saved = json.loads((arguments.merge / "results.json").read_text())
     kinds = [kind for kind in KINDS if kind.name in arguments.kinds or not arguments.kinds]
-    form, comparisons = SHORT if arguments.short else FULL, []
-    for name, group, mode in runs_of(kinds, form):
-        begun = time.monotonic()
-        with tempfile.TemporaryDirectory(prefix="quorate-age-") as directory:
-            comparisons += compare(directory, name, group, mode, form)
-        print(f"age: {name}, {mode}: {time.monotonic() - begun:.0f} s", flush=True)
+    form, begun = SHORT if arguments.short else FULL, time.monotonic()
+    command = " ".join(["./dev verify age", *["--short"] * arguments.short, *arguments.kinds])
+    by_key = {(each["kind"], each["mode"], each["figure"]): each for each in saved["comparisons"]}
+    with tempfile.TemporaryDirectory(prefix="quorate-age-") as directory:
+        for found in compare_all(directory, runs_of(kinds, form), form):
+            minutes = (time.monotonic() - begun) / 60
+            failures = ", ".join(each.figure for each in found if each.fails)
+            print(f"age: {minutes:4.1f} min: {found[0].kind}, {found[0].mode}:",
+                  f"FAILED: {failures}" if failures else "passed", flush=True)
+            by_key |= {(each.kind, each.mode, each.figure): dataclasses.asdict(each)
+                       for each in found}
+            commands = [*saved["commands"],
+                        f"`{command}`, on {time.strftime('%Y-%m-%d')}, in {minutes:.1f} minutes"]
+            (results / "results.json").write_text(
+                json.dumps({"commands": commands, "comparisons": list(by_key.values())}))
+    return [Comparison(**each) for each in by_key.values()], commands
+
+
+def main():
+    arguments = parse_arguments()
     results = ROOT / "build/verify" / time.strftime("age-%Y%m%d-%H%M%S")
     results.mkdir(parents=True)
-    text = report_text(comparisons, "age.svg")
+    comparisons, commands = measure(arguments, results)
+    text = report_text(comparisons, commands, "age.svg")
     (results / "report.md").write_text("# Report of ./dev verify age\n\n" + text)
     print(f"{text}\nage: the report is in {results}")
     plot(comparisons, results / "age.svg")
     if arguments.publish:
         plot(comparisons, ROOT / "docs/images/age.svg")
-        replace_section(ROOT / "docs/verify.md", BEGIN, report_text(comparisons, "images/age.svg"))
+        replace_section(ROOT / "docs/verify.md", BEGIN,
+                        report_text(comparisons, commands, "images/age.svg"))
     return int(any(each.fails for each in comparisons))
 
 

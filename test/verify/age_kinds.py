@@ -12,8 +12,8 @@ MANY, FEW = 80_000, 320
 HOUR_MS = 3_600_000
 # The idle objects of a kind with a limit leave room for the requests that are measured.
 ROOM = 16
-# A node gives each port about a third of its descriptors.
-CONNECTIONS = min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 4) - ROOM
+# This is the limit of watches. A node keeps up to half of its descriptors for other purposes.
+CONNECTIONS = min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2) - ROOM
 
 
 @dataclasses.dataclass(frozen=True)
@@ -37,7 +37,9 @@ def key_kind(name, covers, *create):
 
 
 def connection_kind(name, covers, *create):
-    return Kind(name, covers, create, idle_max=CONNECTIONS, is_connection=True, is_slow=True)
+    """The write is there to show whether these connections make other clients more expensive."""
+    return Kind(name, covers, create, ("SET unrelated @",), idle_max=CONNECTIONS,
+                is_connection=True, is_slow=True)
 
 
 def acknowledge_all(session, numbers):
@@ -119,7 +121,8 @@ KINDS = (
     Kind("scripts", "scripting", ("SCRIPT LOAD 'return @'",), finish=("SCRIPT FLUSH",)),
     Kind("functions", "", (f"FUNCTION LOAD {LIBRARY}",), ("FUNCTION DELETE f@",),
          count=10_000 - ROOM),
-    Kind("subscriptions", "pubsub", ("SUBSCRIBE channel:@",), ("UNSUBSCRIBE channel:@",)),
+    Kind("subscriptions", "pubsub", ("SUBSCRIBE channel:@",), ("UNSUBSCRIBE channel:@",),
+         idle_max=65_536 - ROOM),
     Kind("rate-limits", "kv.kBucket kv", (f"KV.LIMIT limit:@ 1 1 {HOUR_MS}",)),
     Kind("fences", "", ("FENCE order:@ 5 SET fenced x",)),
     Kind("idempotency-keys", "", ("ONCE id@ INCR counter",)),
@@ -158,7 +161,7 @@ KINDS = (
                        "STREAM.REMOVE job@ POOL jobs"), count=FEW),
     Kind("cache-regions", "cache /v1/caches /cache",
          ("CACHE.SET region@", "CACHE.PUT region@ key x", "CACHE.GET region@ key"),
-         ("CACHE.DROP region@",), count=FEW),
+         ("CACHE.DROP region@", "DELETE /v1/keyspaces/region@"), count=FEW),
     Kind("cached-values", "", ("CACHE.PUT pages key@ x", "CACHE.GET pages key@"),
          ("CACHE.DELETE pages key@",), prepare=("CACHE.SET pages",)),
     Kind("users", "/access/users", (f"PUT /access/users/user@ {body(password='a password')}",),

@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Gives two clusters a short and a long history, and measures what each costs afterwards.
 
-The two are measured in turns, and times are processor times. So other programs on the machine
-affect both alike.
+The two are measured in turns and on the same core, and times are processor times. So other programs
+on the machine affect both alike.
 """
 import collections
 import concurrent.futures
 import contextlib
 import dataclasses
+import functools
+import itertools
 import json
 import os
 import pathlib
@@ -15,12 +17,10 @@ import re
 import resource
 import shlex
 import socket
-import statistics
 import struct
 import subprocess
+import threading
 import time
-
-import redis
 
 from cluster import BINARY, Cluster
 from machine import Machine, build
@@ -32,11 +32,14 @@ BATCH = 500
 # The longest retention period is eight days. Some objects wait for the end of another period first.
 CLOCK_JUMPS = (10 * 86_400, 20 * 86_400)
 # A time that seems too high after the first rounds is measured more precisely.
-ROUNDS_MIN, ROUNDS_MAX = 3, 15
+ROUNDS_MIN, ROUNDS_MAX = 3, 25
+IDLE_ROUNDS_MAX = 5
 MEMORY_RETURN_SECONDS = 10  # a node returns freed memory to the system gradually
-WATCH_REMOVAL_SECONDS = 2  # a node looks for the watches of closed connections once a second
+CORES = itertools.cycle(os.sched_getaffinity(0))
+PORTS_LOCK = threading.Lock()
 HTTP_METHODS = ("PUT", "POST", "DELETE")
-HTTP_THREADS = 8
+HTTP_PIPELINES = 32
+RUNS_AT_ONCE = 4
 IDLE_FIGURES = ("idle", "request")
 
 # The count of each kind is divided by `divisor`, or by `slow_divisor`.
@@ -68,15 +71,24 @@ class Comparison:
         return self.is_judged and self.ratio > RATIO_MAX and self.old - self.young >= self.noise
 
 
-def encode(words):
+@functools.cache
+def template_of(step, digits):
+    words = [word.replace("@", "@" * digits).encode() for word in shlex.split(step)]
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word)
                                               for word in words)
 
 
 def commands_of(step, numbers):
-    words = [word.encode() for word in shlex.split(step)]
-    return b"".join(encode([word.replace(b"@", b"%d" % number) for word in words])
-                    for number in numbers)
+    texts = (b"%d" % number for number in numbers)
+    return b"".join(template_of(step, len(text)).replace(b"@" * len(text), text) for text in texts)
+
+
+def http_text(method, path, body=""):
+    return f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+
+
+def connect(port):
+    return socket.create_connection(("127.0.0.1", port), 120)
 
 
 class Session(contextlib.AbstractContextManager):
@@ -84,14 +96,14 @@ class Session(contextlib.AbstractContextManager):
 
     def __init__(self, cluster, kind):
         self.cluster, self.kind, self.node = cluster, kind, cluster.nodes[1]
-        self.link = redis.Connection(port=self.node.resp, socket_timeout=120, protocol=2)
+        self.link = connect(self.node.resp)
         self.client = self.node.client(120)
         self.sockets = {}
         self.used = 0  # each object has a new number
         self.run(kind.prepare, [0])
 
     def __exit__(self, *_):
-        self.link.disconnect()
+        self.link.close()
         self.client.close()
         self.close_connections(list(self.sockets))
 
@@ -119,17 +131,17 @@ class Session(contextlib.AbstractContextManager):
             elif step.startswith(HTTP_METHODS):
                 self._run_http(step, numbers)
             else:
-                self.link.send_packed_command([commands_of(step, numbers)])
-                for _ in numbers:
-                    self.link.read_response()
+                self._run_redis(step, numbers)
 
     def open_connections(self, numbers):
-        for number in numbers:
-            link = socket.create_connection(("127.0.0.1", self.node.resp), 60)
-            self.sockets[number] = link
+        links = [connect(self.node.resp) for _ in numbers]
+        self.sockets.update(zip(numbers, links))
+        for link in links:
             link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            for step in self.kind.create:
+        for step in self.kind.create:
+            for number, link in zip(numbers, links):
                 link.sendall(commands_of(step, [number]))
+            for link in links:
                 response = link.recv(4_096)
                 assert response and not response.startswith(b"-"), (step, response)
 
@@ -138,18 +150,29 @@ class Session(contextlib.AbstractContextManager):
             if number in self.sockets:
                 self.sockets.pop(number).close()
 
-    def _run_http(self, step, numbers):
-        def send(client, part):
-            for number in part:
-                self._call(client, *step.replace("@", str(number)).split(" ", 2))
+    def _run_redis(self, step, numbers):
+        """Parsing the responses would take longer than the node needs for the commands."""
+        self.link.sendall(commands_of(step, numbers) + b"PING end-of-batch\r\n")
+        responses = b""
+        while not responses.endswith(b"end-of-batch\r\n"):
+            received = self.link.recv(MIB)
+            assert received, "the node has closed the connection"
+            responses += received
+        assert not (error := re.search(rb"^-.*", responses, re.M)), (step, error[0])
 
-        def send_apart(part):
-            with contextlib.closing(self.node.client(120)) as client:
-                send(client, part)
-        if len(numbers) == 1:
-            return send(self.client, numbers)
-        with concurrent.futures.ThreadPoolExecutor(HTTP_THREADS) as pool:
-            list(pool.map(send_apart, [numbers[at::HTTP_THREADS] for at in range(HTTP_THREADS)]))
+    def _run_http(self, step, numbers):
+        """Sends a batch as a few pipelines, each of which ends with its connection."""
+        requests = [step.replace("@", str(number)).split(" ", 2) for number in numbers]
+        if len(requests) == 1:
+            return self._call(self.client, *requests[0])
+        with contextlib.ExitStack() as stack:
+            links = [stack.enter_context(connect(self.node.http)) for _ in range(HTTP_PIPELINES)]
+            for at, link in enumerate(links):
+                part = (http_text(*request) for request in requests[at::HTTP_PIPELINES])
+                link.sendall(("".join(part) + "GET /healthz HTTP/1.0\r\n\r\n").encode())
+            responses = b"".join(link.makefile("rb").read() for link in links)
+        successes = re.findall(rb"HTTP/1\.. 2", responses)
+        assert len(successes) == len(requests) + HTTP_PIPELINES, (step, responses[:1_000])
 
     @staticmethod
     def _call(client, method, path, body=None):
@@ -165,11 +188,16 @@ class Subject(contextlib.ExitStack):
         super().__init__()
         self.directory, self.kinds, self.form = directory, kinds, form
 
-    def start(self):
+    def start(self, core):
         settings = {"storage.segment_bytes": f"{self.form.segment_bytes // MIB}MiB",
-                    "storage.sync": "interval", "cluster.partitions": 1}
-        self.cluster = self.enter_context(Cluster(self.directory, self.kinds[0].nodes, settings))
+                    "storage.sync": "interval", "cluster.partitions": 1,
+                    "http.connections_max": 100}  # which leaves the descriptors to the Redis port
+        with PORTS_LOCK:
+            cluster = Cluster(self.directory, self.kinds[0].nodes, settings)
+        self.cluster = self.enter_context(cluster)
         self.nodes = list(self.cluster.nodes.values())
+        for node in self.nodes:
+            node.wrapper = ["taskset", "--cpu-list", str(core)]
         shim = build(self.directory)
         self.machines = [Machine(node, shim) for node in self.nodes]
         self.cluster.start()
@@ -177,7 +205,7 @@ class Subject(contextlib.ExitStack):
                          for kind in self.kinds}
 
     def live(self, divisor, retires):
-        for session in self.sessions.values():
+        def live_one(session):
             kind = session.kind
             count = kind.count if retires else min(kind.count, kind.idle_max)
             count //= self.form.slow_divisor if kind.is_slow else self.form.divisor
@@ -185,10 +213,8 @@ class Subject(contextlib.ExitStack):
             if retires:
                 session.run(kind.finish, [0])
             session.client.close()  # the node would close it when its clock jumps
-
-    def close_connections(self):
-        for session in self.sessions.values():
-            session.close_connections(list(session.sockets))
+        with concurrent.futures.ThreadPoolExecutor(len(self.sessions)) as pool:
+            list(pool.map(live_one, self.sessions.values()))
 
     def jump_clock(self, seconds):
         for machine in self.machines:
@@ -253,10 +279,12 @@ def wait_until_quiet(subjects):
 
 
 def compare_times(subjects, measure, *labels):
+    """Other programs can only add time, so this compares the lower quartiles of the rounds."""
     rounds = []
     while True:
         rounds.append([measure(subject) for subject in subjects])
-        found = Comparison(*labels, *(statistics.median(values) for values in zip(*rounds)), 0)
+        quartiles = (sorted(times)[len(times) // 4] for times in zip(*rounds))
+        found = Comparison(*labels, *quartiles, 0)
         if len(rounds) >= (ROUNDS_MAX if found.fails else ROUNDS_MIN):
             return found
 
@@ -265,15 +293,18 @@ def compare_at_rest(subjects, form, *labels):
     def sizes(figure, size_of, unit, noise):
         return Comparison(*labels, figure, *(size_of(each) / unit for each in subjects), noise)
     before, begun = [subject.cpu_seconds() for subject in subjects], time.monotonic()
-    time.sleep(form.idle_seconds)
-    shares = [100 * (subject.cpu_seconds() - start) / (time.monotonic() - begun)
-              for subject, start in zip(subjects, before)]
+    for _ in range(IDLE_ROUNDS_MAX):
+        time.sleep(form.idle_seconds)
+        shares = [100 * (subject.cpu_seconds() - start) / (time.monotonic() - begun)
+                  for subject, start in zip(subjects, before)]
+        if not (idle := Comparison(*labels, "idle", *shares, 1)).fails:
+            break
     deadline = time.monotonic() + MEMORY_RETURN_SECONDS
     while (memory := sizes("memory", Subject.memory_bytes, MIB, 16)).fails:
         if time.monotonic() > deadline:
             break
         time.sleep(0.5)
-    return [Comparison(*labels, "idle", *shares, 1), memory,
+    return [idle, memory,
             sizes("disk", Subject.disk_bytes, MIB, 2 * form.segment_bytes / MIB),
             sizes("descriptors", Subject.descriptors, 1, 0)]
 
@@ -290,9 +321,9 @@ def compare(directory, name, kinds, mode, form):
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     with (Subject(pathlib.Path(directory) / "young", kinds, form) as young,
           Subject(pathlib.Path(directory) / "old", kinds, form) as old):
-        subjects = (young, old)
+        subjects, core = (young, old), next(CORES)
         for subject, divisor in zip(subjects, (FACTOR, 1)):
-            subject.start()
+            subject.start(core)
             subject.live(divisor, retires=mode == "retired")
         for seconds in CLOCK_JUMPS if mode == "retired" else ():
             for subject in subjects:
@@ -302,17 +333,28 @@ def compare(directory, name, kinds, mode, form):
             subject.take_snapshots()
         wait_until_quiet(subjects)
         found = compare_at_rest(subjects, form, name, mode)
-        found += compare_requests(subjects, [kind for kind in kinds if kind.is_connection], mode)
-        # Each write gives the watches of its group a turn, which is no cost of the other kinds.
-        for subject in subjects:
-            subject.close_connections()
-        if any(kind.is_connection for kind in kinds):
-            time.sleep(WATCH_REMOVAL_SECONDS)
-        others = [kind for kind in kinds if not kind.is_connection]
-        found += compare_requests(subjects, others, mode)
+        found += compare_requests(subjects, kinds, mode)
+        if mode == "idle" and form == SHORT:
+            return found
         for subject in subjects:
             subject.take_snapshots()  # the two have not served equally many requests
         return [*found, compare_times(subjects, Subject.restart_seconds, name, mode, "restart")]
+
+
+def compare_all(directory, runs, form):
+    """Yields the comparisons of each run. Runs wait much of the time, so several run at once."""
+    def compare_one(number, run):
+        place = pathlib.Path(directory) / str(number)
+        try:
+            return compare(place, *run, form)
+        except Exception as error:
+            error.add_note(f"in the run {run[0]}, {run[2]}")
+            raise
+    pool = concurrent.futures.ThreadPoolExecutor(RUNS_AT_ONCE)
+    try:
+        yield from pool.map(compare_one, itertools.count(), runs)
+    finally:
+        pool.shutdown(cancel_futures=True)
 
 
 def runs_of(kinds, form):

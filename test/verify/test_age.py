@@ -2,17 +2,17 @@
 """The short form of ./dev verify age, and the check that each kind of object has a case there."""
 import json
 import pathlib
+import random
 import re
 
 import pytest
 import redis
 
-from age_kinds import EXEMPT, KINDS
-from age_run import SHORT, Comparison, compare, runs_of
+from age_kinds import EXEMPT, KINDS, Kind
+from age_run import SHORT, Comparison, compare_all, runs_of
 from cluster import Cluster
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-RUNS = {f"{name}, {mode}": (name, kinds, mode) for name, kinds, mode in runs_of(KINDS, SHORT)}
 
 
 def record_kinds():
@@ -46,10 +46,19 @@ def test_each_kind_of_object_has_a_case(directory):
     assert not known - parts, "age_kinds.py names parts that no longer exist"
 
 
+def leak(session, numbers):
+    """Deletes nothing, and walks over all keys."""
+    session.run(("KEYS *missing",), numbers[:1])
+
+
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("run", RUNS)
-def test_no_cost_grows_with_the_number_of_objects(directory, run):
-    assert not [each for each in compare(directory, *RUNS[run], SHORT) if each.fails]
+def test_no_cost_grows_with_the_number_of_objects_except_for_a_deliberate_leak(directory):
+    leaking = Kind("leak", "", (f"SET leak:@ {random.randbytes(4_000).hex()}",), (leak,))
+    runs = [*runs_of(KINDS, SHORT), ("leak", [leaking], "retired")]
+    failures = [each for found in compare_all(directory, runs, SHORT) for each in found
+                if each.fails]
+    assert not [each for each in failures if each.kind != "leak"]
+    assert {"memory", "request"} <= {each.figure for each in failures}
 
 
 @pytest.mark.parametrize("mode, figure, old, fails", [
