@@ -24,6 +24,8 @@ Change change_of(Reply& event) {
     change.kind = Change::Kind::kPut;
   } else if (kind == "delete") {
     change.kind = Change::Kind::kDelete;
+  } else if (kind == "flush") {
+    change.kind = Change::Kind::kFlush;
   } else {
     change.kind = Change::Kind::kExpire;
   }

@@ -19,6 +19,9 @@ Change::Kind kind_of(kv::Change::Kind kind) {
   if (kind == kv::Change::Kind::kDelete) {
     return Change::Kind::kDelete;
   }
+  if (kind == kv::Change::Kind::kFlush) {
+    return Change::Kind::kFlush;
+  }
   return Change::Kind::kExpire;
 }
 

@@ -131,9 +131,11 @@ class StoreView {
   [[nodiscard]] virtual KeyEntry find(DbKey key, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
   // Returns the prefix of the database's keys in table(). Each key is stored under this prefix
-  // followed by its name. A scan of the table also finds keys that have expired but are not yet
-  // removed.
+  // followed by its name. A scan of the table also finds keys that have expired or were flushed,
+  // but are not yet removed.
   [[nodiscard]] virtual std::string keys_prefix(DbIndex db) const = 0;
+  // As in Redis, the count includes expired keys until they are removed.
+  [[nodiscard]] virtual uint64_t key_count(DbIndex db) const = 0;
   [[nodiscard]] virtual uint32_t keyspace() const = 0;
   // Returns a counter that grows with each change to a key or a collection element, and with each
   // Pub/Sub message.

@@ -197,6 +197,7 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
         }
         usage.evicted_keys += memory.evicted_keys;
         usage.expired_keys += memory.expired_keys;
+        usage.flushed_keys += memory.flushed_keys;
         bytes = memory.used_bytes;
       }
       usage.used_by_service[static_cast<size_t>(service.id)] += bytes;

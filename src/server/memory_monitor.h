@@ -58,6 +58,7 @@ class MemoryMonitor {
   [[nodiscard]] uint64_t used_bytes() const { return usage_.used; }
   [[nodiscard]] uint64_t evicted_keys() const { return usage_.evicted_keys; }
   [[nodiscard]] uint64_t expired_keys() const { return usage_.expired_keys; }
+  [[nodiscard]] uint64_t flushed_keys() const { return usage_.flushed_keys; }
   [[nodiscard]] uint64_t used_bytes_peak() const { return used_peak_; }
   // The fences of keys; those of queues are only in the metrics.
   [[nodiscard]] const verb::FenceTotals& fences() const {
@@ -70,6 +71,7 @@ class MemoryMonitor {
     uint64_t evictable = 0;
     uint64_t evicted_keys = 0;
     uint64_t expired_keys = 0;
+    uint64_t flushed_keys = 0;
     std::array<uint64_t, state::kServicesMax> used_by_service = {};  // parts of `used`
     std::array<verb::FenceTotals, state::kServicesMax> fences = {};  // by service
   };

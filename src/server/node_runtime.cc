@@ -564,6 +564,7 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
                               .state_bytes_max = memory_->bytes_max(),
                               .evicted_keys = memory_->evicted_keys(),
                               .expired_keys = memory_->expired_keys(),
+                              .flushed_keys = memory_->flushed_keys(),
                               .state_bytes_peak = memory_->used_bytes_peak(),
                               .system_bytes = system_bytes,
                               .fences = memory_->fences().count,

@@ -133,7 +133,9 @@ struct KeyspaceInfo {
 // ---- changes -----------------------------------------------------------------------------------
 
 struct Change {
-  enum class Kind : uint8_t { kPut, kDelete, kExpire };
+  // kFlush means that FLUSHALL ASYNC or FLUSHDB ASYNC has deleted all keys; it has no key. In a
+  // keyspace with several partitions, each partition reports the deletion of its own keys.
+  enum class Kind : uint8_t { kPut, kDelete, kExpire, kFlush };
   Kind kind = Kind::kPut;
   std::string key;
   std::string value;                    // the new value, for a put of a string

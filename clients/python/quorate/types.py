@@ -193,7 +193,7 @@ class TxnResult:
 
 @dataclass(frozen=True)
 class Change:
-    """One event of a watch: "ready", "put", "delete", "expire" or "progress"."""
+    """One event of a watch: "ready", "put", "delete", "expire", "flush" or "progress"."""
     kind: str
     cursor: str
     key: Optional[bytes] = None

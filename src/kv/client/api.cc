@@ -385,6 +385,10 @@ void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
   broadcast_to_range(command, command.range, options, std::move(done));
 }
 
+void Api::flush(const Flush& command, const WriteOptions& options, DoneOf<Flush> done) {
+  broadcast_to_range(command, {}, options, std::move(done));
+}
+
 void Api::reset_fence(const ResetFence& command, const WriteOptions& options,
                       DoneOf<ResetFence> done) {
   broadcast_to_range(command, {}, options, std::move(done));

@@ -172,6 +172,8 @@ class Api {
   // Runs in every group that may hold keys of the range.
   void delete_range(const DeleteRange& command, const WriteOptions& options,
                     DoneOf<DeleteRange> done);
+  // Runs in every group of the keyspace, and is atomic within each.
+  void flush(const Flush& command, const WriteOptions& options, DoneOf<Flush> done);
   void reset_fence(const ResetFence& command, const WriteOptions& options, DoneOf<ResetFence> done);
   // All keys of the transaction must be in one group, which is guaranteed if they have the same
   // {tag}.

@@ -5,6 +5,7 @@
 // The revision grows by one with each of these events:
 //   - a Pub/Sub message;
 //   - a change to a key, to its TTL, or to an element of a collection;
+//   - a flush of a database;
 //   - a change to the settings or indexes of a keyspace.
 // Apart from the table of records, the revision is the only replicated state.
 //
@@ -47,8 +48,7 @@ class ChangeSequencer {
     if (is_speculating_) {
       return;
     }
-    const Change::Kind kind = entry.change.kind;
-    if (kind >= Change::Kind::kMessage || kind == Change::Kind::kDrop) {
+    if (entry.change.is_pubsub() || entry.change.kind == Change::Kind::kDrop) {
       messages_.append(entry);
       entry.change.key = entry.change.value = {};
     }

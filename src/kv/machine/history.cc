@@ -275,8 +275,10 @@ void ChangeHistory::read(const Changes& query, ChangeList& list,
       return false;
     }
     Change& change = entry.change;
-    if (entry.keyspace == query.keyspace && change.kind <= Change::Kind::kExpire &&
-        change.key.starts_with(query.prefix)) {
+    const bool matches =
+        change.kind == Change::Kind::kFlush ||
+        (change.kind <= Change::Kind::kExpire && change.key.starts_with(query.prefix));
+    if (entry.keyspace == query.keyspace && matches) {
       decompress_value(entry, decompressed);
       decompress_into(entry.uncompressed_sizes.previous, change.previous, decompressed);
       if (!budget.try_reserve(change.key.size() + change.value.size() + change.previous.size())) {

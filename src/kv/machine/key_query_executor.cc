@@ -78,6 +78,9 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
   const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
   ScanPage page;
   page.revision = revision();
+  if (keys_.keyspaces().usage(scan.keyspace).keys == 0) {
+    return page;  // the table may still have millions of flushed keys
+  }
   // The client wants one random key. A pick may hit an expired key, which is rare, so try a few
   // times before falling back to an ordinary scan.
   constexpr uint64_t kAttemptCountMax = 16;
@@ -86,7 +89,7 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
         keys_.table().random_between(begin.view(), limit_key, scan.random + attempted);
     const KeyRecord record =
         random_entry.valid() ? key_record_of(random_entry.record()) : KeyRecord();
-    if (record.item.found() && !has_expired(record.item, now)) {
+    if (record.item.found() && keys_.is_live(scan.keyspace, record.item, now)) {
       page.items.push_back(to_item(record, scan.with_values));
       page.items.back().key = random_entry.key().substr(begin.prefix().size());
       return page;
@@ -103,7 +106,7 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
     ++scanned;
     page.resume = at.key().substr(begin.prefix().size());
     const KeyRecord record = key_record_of(at.record());
-    if (!has_expired(record.item, now)) {
+    if (keys_.is_live(scan.keyspace, record.item, now)) {
       Item item = to_item(record, scan.with_values);
       item.key = page.resume;
       bytes += item.key.size() + item.value.size() + kItemOverheadBytes;
@@ -154,7 +157,7 @@ Answer KeyQueryExecutor::answer(const ReadChangeFeed& query, Stamp) const {
   PageBudget budget(query.bytes_max);
   const bool is_complete = source.visit(query.after, [&](const ChangeHistory::Entry& entry) {
     Change change = entry.change;
-    if (change.kind < Change::Kind::kMessage) {
+    if (!change.is_pubsub()) {
       change.value = std::string_view();
     }
     change.previous = {};

@@ -139,21 +139,22 @@ void KeyStore::prefetch(KeyspaceId keyspace, std::span<const std::string_view> n
   }
   const TableKey table_key(keyspace, RecordKind::kKey, key);
   const KeyRecord record = live_record(table_, table_key, now);
-  if (record.item.found()) {
-    rows_.eviction().record_access(table_key.view(), now);
+  if (!record.item.found() || keyspaces_.is_flushed(keyspace, record.item)) {
+    return {};
   }
+  rows_.eviction().record_access(table_key.view(), now);
   return record;
 }
 
 bool KeyStore::read(KeyHandle& handle, Stamp now) const {
-  if (!locate(handle) || has_expired(handle.item, now)) {
+  if (!locate(handle) || !is_live(handle.keyspace, handle.item, now)) {
     return false;
   }
   rows_.eviction().record_access(handle.key.view(), now);
   return true;
 }
 
-// Looks a key up for a write. An expired key is removed here, so the write sees it as missing.
+// Looks a key up for a write. An expired or flushed key is removed here, so it counts as missing.
 void KeyStore::find(KeyHandle& handle, Stamp at) {
   if (keyspaces_.has_any_quota() && expiry_queue_.next() <= at) {
     make_room(handle.keyspace, at);
@@ -162,7 +163,7 @@ void KeyStore::find(KeyHandle& handle, Stamp at) {
 }
 
 void KeyStore::find_without_cleanup(KeyHandle& handle, Stamp at) {
-  if (locate(handle) && has_expired(handle.item, at)) {
+  if (locate(handle) && !is_live(handle.keyspace, handle.item, at)) {
     remove(handle, Change::Kind::kExpire);
   }
 }
@@ -382,13 +383,15 @@ bool KeyStore::plan_index_updates(KeyHandle& handle, std::string_view value) {
 
 void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   ASSERT(handle.hint.found());
+  if (keyspaces_.is_flushed(handle.keyspace, handle.item)) {
+    erase_flushed_key(handle, keyspaces_.flushes().at(handle.keyspace).cursor);
+    return reset(handle);
+  }
   const redis::CollectionHeader collection_header = collection_header_of(handle);
   const bool was_string = !handle.item.is_collection();
   if (handle.item.type == redis::Type::kStream) {
     sequencer_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
   }
-  work_ += handle.logical_bytes / kRemovedBytesPerWork;
-  change_cost_.charge_erase(handle.name.size(), handle.logical_bytes);
   if (kind == Change::Kind::kExpire && !sequencer_.is_speculating()) {
     ++expired_keys_;
   }
@@ -399,11 +402,8 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
                   .previous = was_string ? handle.stored : std::string_view(),
                   .had_previous = was_string},
        .uncompressed_sizes = {0, handle.is_compressed ? handle.item.value_bytes : 0}});
-  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(), Stamp::never());
-  update_deadline(field_expiry_queue_, handle.key.view(), handle.field_expiry, Stamp::never());
-  keyspaces_.count(handle.keyspace, usage_delta_of(handle.name, handle, -1));
   const bool is_indexed = plan_index_updates(handle, {});
-  table_.erase(handle.hint);
+  erase_record(handle);
   if (is_indexed) {
     indexes_.write_planned();
   }
@@ -413,9 +413,76 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   if (kind == Change::Kind::kExpire) {
     notify(redis::KeyspaceEventClass::kExpired, "expired", handle);
   }
+  reset(handle);
+}
+
+void KeyStore::erase_record(KeyHandle& handle) {
+  work_ += handle.logical_bytes / kRemovedBytesPerWork;
+  change_cost_.charge_erase(handle.name.size(), handle.logical_bytes);
+  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(), Stamp::never());
+  update_deadline(field_expiry_queue_, handle.key.view(), handle.field_expiry, Stamp::never());
+  keyspaces_.count(handle.keyspace, usage_delta_of(handle.name, handle, -1));
+  table_.erase(handle.hint);
+}
+
+// Makes the handle that of a missing key.
+void KeyStore::reset(KeyHandle& handle) const {
   static_cast<KeyRecord&>(handle) = {};
   handle.decompressed.clear();
   handle.hint = table_.locate(handle.key.view());
+}
+
+uint64_t KeyStore::flush(KeyspaceId database) {
+  ASSERT(indexes_.indexes_of(database).empty());
+  const uint64_t count = keyspaces_.usage(database).keys;
+  if (count > 0) {
+    sequencer_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
+    sequencer_.record_change(database, {.kind = Change::Kind::kFlush});
+    keyspaces_.put_flush(database, keyspaces_.plan_flush(database, sequencer_.revision()));
+  }
+  return count;
+}
+
+// The cursor lets each call continue after the keys that were written since the flush.
+bool KeyStore::erase_flushed(KeyspaceId database, uint64_t& items_left) {
+  for (; keyspaces_.flushes().contains(database); --items_left) {
+    if (items_left == 0 || is_work_limit_reached()) {
+      return false;
+    }
+    PendingFlush flush = keyspaces_.flushes().at(database);
+    const TableKey begin(database, RecordKind::kKey, flush.cursor);
+    Table::Cursor at = table_.at_or_after(begin.view());
+    for (;; at.next(), --items_left) {
+      ASSERT(at.valid() && at.key().starts_with(begin.prefix()), "a flushed key is missing");
+      if (items_left == 0 || keyspaces_.is_flushed(database, key_record_of(at.record()).item)) {
+        break;
+      }
+    }
+    KeyHandle handle(database, at.key().substr(begin.prefix().size()));
+    if (items_left == 0) {
+      flush.cursor = handle.name;
+      keyspaces_.put_flush(database, flush);
+      return false;
+    }
+    const bool exists = locate(handle);
+    ASSERT(exists);
+    erase_flushed_key(handle, handle.name);
+  }
+  return true;
+}
+
+// The PendingFlush changes first. A rollback then restores the key first, and so never sees a
+// PendingFlush that counts a missing key.
+void KeyStore::erase_flushed_key(KeyHandle& handle, std::string_view cursor) {
+  const redis::CollectionHeader collection_header = collection_header_of(handle);
+  PendingFlush flush = keyspaces_.flushes().at(handle.keyspace);
+  flush.cursor = cursor;
+  flush.left.add(usage_delta_of(handle.name, handle, -1));
+  keyspaces_.put_flush(handle.keyspace, flush);
+  const bool exists = locate(handle);  // the write has invalidated the handle
+  ASSERT(exists);
+  erase_record(handle);
+  rows_.drop(collection_header);
 }
 
 void KeyStore::touch(KeyHandle& handle, Stamp expires) {
@@ -535,6 +602,9 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
     keyspaces_.count_fence(key, sign);
     return true;
   }
+  if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kFlushRecordName) {
+    return keyspaces_.count_flush(parts.keyspace, record, sign);
+  }
   if (parts.kind == RecordKind::kKeyspaceMeta) {
     return parts.name == kSettingsRecordName && keyspaces_.restore(parts.keyspace, record);
   }
@@ -590,6 +660,7 @@ void KeyStore::check_invariants() const {
   table_.check_invariants();
   expiry_queue_.check_invariants();
   std::map<KeyspaceId, UsageDelta> recounted;
+  std::map<KeyspaceId, UsageDelta> flushed;
   size_t expiring_delta = 0;
   size_t with_field_ttls = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
@@ -609,8 +680,9 @@ void KeyStore::check_invariants() const {
       if (record.field_expiry != Stamp::never()) {
         ++with_field_ttls;
       }
-      recounted[parts.keyspace].add(usage_delta_of(parts.name, record, 1));
-    } else if (parts.kind == RecordKind::kKeyspaceMeta && !is_fence_watermark(parts)) {
+      auto& usages = keyspaces_.is_flushed(parts.keyspace, item) ? flushed : recounted;
+      usages[parts.keyspace].add(usage_delta_of(parts.name, record, 1));
+    } else if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kSettingsRecordName) {
       recounted.try_emplace(parts.keyspace);
     } else if (parts.kind == RecordKind::kIndex) {
       ASSERT(!indexes_.indexes_of(parts.keyspace).empty());
@@ -618,7 +690,7 @@ void KeyStore::check_invariants() const {
   }
   ASSERT(expiring_delta == expiry_queue_.size() && with_field_ttls == field_expiry_queue_.size());
   ASSERT(sequencer_.history().end() == sequencer_.revision());
-  keyspaces_.check_invariants(recounted);
+  keyspaces_.check_invariants(recounted, flushed);
   rows_.check_invariants();
   for (const KeyspaceId keyspace : indexes_.keyspaces()) {
     ASSERT(!indexes_.indexes_of(keyspace).empty());

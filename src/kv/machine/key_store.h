@@ -8,11 +8,12 @@
 //      that removal as a separate change. So no result depends on how soon the leader proposes the
 //      removal of expired keys.
 //   2. The expiry queue expiry_queue_ has exactly one (time, table key) pair for each key, rate
-//   limit bucket
-//      and fencing token that expires. The time is its expiry time, or for a key an earlier one
-//      (KeyExpiry). Records are still removed in the order of their expiry times.
+//      limit bucket and fencing token that expires. The time is its expiry time, or for a key an
+//      earlier one (KeyExpiry). Records are still removed in the order of their expiry times.
 //   3. field_expiry_queue_ has exactly one such pair for each hash whose fields have TTLs, with the
 //      earliest expiry time of its fields.
+//   4. A flushed key (PendingFlush) counts as missing too, and has no index entries. The flush was
+//      the change, so erasing the key has no revision and sends no notification.
 #pragma once
 
 #include <cstdint>
@@ -35,13 +36,12 @@ namespace quorate::kv {
 
 // A command blocks its replica while it is applied, so its CPU work is estimated and limited.
 // Copying one byte costs 1 unit of work.
-//   kCompressWorkPerByte      the cost of compressing one byte
-//   kLargeValueWorkPerByte        the cost per byte of storing a large value in a batch; such a
-//   value is
-//                     either compressed or needs new memory in the table and the history
-//   kIndexingWorkPerByte     the cost of parsing one byte for an index
-//   kRemovedBytesPerWork   the number of bytes that can be removed for 1 unit
-//   kBulkRemovalWork  the cost of each key that DeleteRange or make_room() removes
+//   kCompressWorkPerByte    the cost of compressing one byte
+//   kLargeValueWorkPerByte  the cost per byte of storing a large value in a batch; such a value is
+//                           either compressed or needs new memory in the table and the history
+//   kIndexingWorkPerByte    the cost of parsing one byte for an index
+//   kRemovedBytesPerWork    the number of bytes that can be removed for 1 unit
+//   kBulkRemovalWork        the cost of each key that DeleteRange or make_room() removes
 inline constexpr uint64_t kCompressWorkPerByte = 3;
 inline constexpr uint64_t kLargeValueWorkPerByte = 4;
 inline constexpr uint64_t kIndexingWorkPerByte = 2;
@@ -123,6 +123,12 @@ class KeyStore {
   // Removes the key, and resets the handle to that of a missing key. With `keeps_rows`, the
   // elements of a collection stay in the table, for RENAME. REQUIRES: the key exists.
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
+  // Deletes all keys of a database in constant time, and returns their number.
+  // REQUIRES: the database has no index.
+  uint64_t flush(KeyspaceId database);
+  // Erases flushed keys of a database from the table, and subtracts the keys that it has visited
+  // from `items_left`. Returns true if no flushed key remains.
+  [[nodiscard]] bool erase_flushed(KeyspaceId database, uint64_t& items_left);
   // Sets the expiry time. REQUIRES: the key is found, and the time is in the future.
   void touch(KeyHandle& handle, Stamp expires);
   // Besides users' keys, the table stores rate limit buckets and fencing tokens, which also expire.
@@ -157,6 +163,10 @@ class KeyStore {
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
   // The same for a key that may be written next. If it returns false, ignore the handle's record.
   [[nodiscard]] bool read(KeyHandle& handle, Stamp now) const;
+  // True if a key that is in the table has neither expired nor been flushed.
+  [[nodiscard]] bool is_live(KeyspaceId keyspace, const Item& item, Stamp now) const {
+    return !has_expired(item, now) && !keyspaces_.is_flushed(keyspace, item);
+  }
   // Like KeyspaceTable::check_room(), for a write that has called find(). If expired keys may still
   // take up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client
   // retries.
@@ -218,6 +228,9 @@ class KeyStore {
 
  private:
   [[nodiscard]] bool locate(KeyHandle& handle) const;
+  void erase_flushed_key(KeyHandle& handle, std::string_view cursor);
+  void erase_record(KeyHandle& handle);
+  void reset(KeyHandle& handle) const;
   void make_room(KeyspaceId keyspace, Stamp at);
   void charge_write(const KeyHandle& handle, uint64_t new_bytes);
   void patch_header(KeyHandle& handle, const KeyHeader& header);

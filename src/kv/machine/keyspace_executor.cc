@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <string>
+#include <vector>
 
 #include "base/limits.h"
 
@@ -41,6 +42,28 @@ Answer KeyspaceExecutor::store_settings(KeyspaceId keyspace, const KeyspaceRecor
   return AdminResult{1};
 }
 
+Answer KeyspaceExecutor::run(const Flush& command, const ApplyContext&) {
+  RETURN_IF_ERROR(keyspaces_.check_not_dropped(command.keyspace));
+  std::vector<KeyspaceId> databases;
+  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
+    const KeyspaceId database = keyspace_of(parent_keyspace(command.keyspace), db);
+    if (!command.has_all_databases && database != command.keyspace) {
+      continue;
+    }
+    if (!indexes_.indexes_of(database).empty()) {
+      return DeleteResult{.more = true};
+    }
+    databases.push_back(database);
+  }
+  DeleteResult removed;
+  for (const KeyspaceId database : databases) {
+    removed.count += keys_.flush(database);
+  }
+  rows_.drop_unacked_pops(databases);  // putting an element back would revive a flushed key
+  removed.revision = sequencer_.revision();
+  return removed;
+}
+
 // The record of a dropped keyspace stays as a permanent tombstone, which rejects writes that were
 // still in flight.
 Answer KeyspaceExecutor::run(const DropKeyspace& command, const ApplyContext&) {
@@ -64,7 +87,9 @@ Answer KeyspaceExecutor::run(const DropKeyspace& command, const ApplyContext&) {
 
 Answer KeyspaceExecutor::run(const CreateIndex& command, const ApplyContext&) {
   RETURN_IF_ERROR(keyspaces_.check_not_dropped(command.keyspace));
-  const Result<bool> is_new = indexes_.create(command, keyspaces_.usage(command.keyspace).keys > 0);
+  const bool has_keys = keyspaces_.usage(command.keyspace).keys > 0 ||
+                        keyspaces_.flushes().contains(command.keyspace);
+  const Result<bool> is_new = indexes_.create(command, has_keys);
   RETURN_IF_ERROR(is_new);
   if (!*is_new) {
     return AdminResult{};
@@ -98,6 +123,10 @@ Answer KeyspaceExecutor::run(const Cleanup& command, const ApplyContext& context
     const KeyspaceId keyspace = *needs_cleanup_.begin();
     const bool is_dropped =
         keyspaces_.record(keyspace).drop_state == KeyspaceRecord::DropState::kRemovalInProgress;
+    // A new index is built after the flushed keys are gone, so that it gets no entries for them.
+    if (!keys_.erase_flushed(keyspace, items_left)) {
+      break;
+    }
     if (is_dropped ? clean_up_dropped(keyspace, items_left)
                    : indexes_.maintain(keyspace, context.at, items_left)) {
       needs_cleanup_.erase(keyspace);

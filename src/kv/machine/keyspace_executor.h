@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyspaceExecutor: changes the settings and indexes of keyspaces, and drops keyspaces. Long work
-// is done incrementally by Cleanup commands, which the leader proposes until the work is finished.
-// Unlike writes of keys, these commands cannot be rolled back (see UndoLog). Invariant:
+// KeyspaceExecutor: changes the settings and indexes of keyspaces, and flushes and drops them. Long
+// work is done incrementally by Cleanup commands, which the leader proposes until the work is
+// finished. Unlike writes of keys, these commands cannot be rolled back (see UndoLog). Invariant:
 //
 //   1. needs_cleanup_ has exactly the keyspaces that are being removed or have unfinished index
 //      work.
@@ -24,6 +24,7 @@ class KeyspaceExecutor {
 
   Answer run(const SetKeyspace& command, const ApplyContext& context);
   Answer run(const SetCompression& command, const ApplyContext& context);
+  Answer run(const Flush& command, const ApplyContext& context);
   Answer run(const DropKeyspace& command, const ApplyContext& context);
   Answer run(const CreateIndex& command, const ApplyContext& context);
   Answer run(const DropIndex& command, const ApplyContext& context);

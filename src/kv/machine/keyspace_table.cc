@@ -41,6 +41,37 @@ KeyspaceUsage usage_of(const UsageDelta& used) {
   return usage;
 }
 
+constexpr int64_t UsageDelta::*kUsageFields[] = {&UsageDelta::keys, &UsageDelta::bytes,
+                                                 &UsageDelta::saved_bytes, &UsageDelta::expiring,
+                                                 &UsageDelta::expiring_bytes};
+
+std::string encode_flush(const PendingFlush& flush) {
+  std::string record;
+  Writer writer(record);
+  writer.id(flush.revision);
+  writer.bytes(flush.cursor);
+  for (const auto field : kUsageFields) {
+    writer.varint(static_cast<uint64_t>(flush.left.*field));
+  }
+  return record;
+}
+
+// Returns false unless the record describes some of the keys whose usage is `stored`.
+bool parse_flush(std::string_view record, const UsageDelta& stored, PendingFlush& flush) {
+  Reader reader(record);
+  flush.revision = reader.id<Revision>();
+  flush.cursor = reader.bytes();
+  for (const auto field : kUsageFields) {
+    const uint64_t value = reader.varint();
+    if (value > static_cast<uint64_t>(stored.*field)) {
+      return false;
+    }
+    flush.left.*field = static_cast<int64_t>(value);
+  }
+  return reader.done() && flush.cursor.size() <= limits::kKeyBytesMax && flush.left.keys > 0 &&
+         (flush.left.keys < stored.keys || flush.left == stored);
+}
+
 }  // namespace
 
 Status group_full_error() {
@@ -97,6 +128,48 @@ bool KeyspaceTable::restore(KeyspaceId keyspace, std::string_view record) {
   return is_valid;
 }
 
+PendingFlush KeyspaceTable::plan_flush(KeyspaceId database, Revision revision) const {
+  PendingFlush flush{revision};
+  if (const auto found = keyspaces_.find(database); found != keyspaces_.end()) {
+    flush.left.add(found->second.used);
+  }
+  if (const auto found = flushes_.find(database); found != flushes_.end()) {
+    flush.left.add(found->second.left);
+  }
+  return flush;
+}
+
+void KeyspaceTable::put_flush(KeyspaceId database, const PendingFlush& flush) {
+  const auto [stored, is_new] = flushes_.try_emplace(database);
+  UsageDelta delta = stored->second.left;
+  delta.add(flush.left.times(-1));
+  count(database, delta);
+  const TableKey key(database, RecordKind::kKeyspaceMeta, kFlushRecordName);
+  if (flush.left.keys > 0) {
+    table_.put(key.view(), encode_flush(flush));
+    stored->second = flush;
+  } else {
+    const bool existed = table_.erase(key.view());
+    ASSERT(existed && !is_new && flush.left == UsageDelta());
+    flushes_.erase(stored);
+  }
+}
+
+bool KeyspaceTable::count_flush(KeyspaceId database, std::string_view record, int64_t sign) {
+  if (sign < 0) {
+    count(database, flushes_.at(database).left);
+    flushes_.erase(database);
+    return true;
+  }
+  PendingFlush flush;
+  if (!parse_flush(record, plan_flush(database, {}).left, flush)) {
+    return false;
+  }
+  count(database, flush.left.times(-1));
+  flushes_.emplace(database, std::move(flush));
+  return true;
+}
+
 // Sets a keyspace's settings, and updates has_any_quota_. All keyspaces are scanned only when a
 // quota is removed. A scan on every call would make restoring many keyspaces take quadratic time.
 void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record) {
@@ -116,6 +189,7 @@ void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record
 void KeyspaceTable::clear() {
   keyspaces_.clear();
   bucket_bytes_.clear();
+  flushes_.clear();
   has_any_quota_ = false;
   total_ = {};
   fences_ = {};
@@ -255,8 +329,14 @@ void KeyspaceTable::prefetch() const {
   }
 }
 
-void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted) const {
-  ASSERT(recounted.size() == keyspaces_.size());
+void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted,
+                                     const std::map<KeyspaceId, UsageDelta>& flushed) const {
+  ASSERT(recounted.size() == keyspaces_.size() && flushed.size() == flushes_.size());
+  for (const auto& [database, flush] : flushes_) {
+    ASSERT(flush.left == flushed.at(database));
+    const TableKey key(database, RecordKind::kKeyspaceMeta, kFlushRecordName);
+    ASSERT(table_.find(key.view()) == encode_flush(flush));
+  }
   bool found_quota = false;
   UsageDelta total;
   uint64_t evictable = 0;

@@ -6,10 +6,13 @@
 //   1. A keyspace has an entry here if and only if it has keys or stored settings (a
 //      KeyspaceRecord). All data in this class can be rebuilt from the table.
 //   2. Redis databases 1 to 15 (SELECT) store no settings. They use their parent keyspace's.
+//   3. The usage of a database leaves out its flushed keys. A database has a PendingFlush if and
+//      only if the table still has such keys.
 #pragma once
 
 #include <cstdint>
 #include <map>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -36,7 +39,18 @@ struct UsageDelta {
     expiring += other.expiring;
     expiring_bytes += other.expiring_bytes;
   }
+  [[nodiscard]] UsageDelta times(int64_t sign) const {
+    return {sign * keys, sign * bytes, sign * saved_bytes, sign * expiring, sign * expiring_bytes};
+  }
   bool operator==(const UsageDelta&) const = default;
+};
+
+// A flush deletes all keys of a database in constant time, by storing this record. A key whose last
+// change is not newer than `revision` counts as missing, and is erased in the background.
+struct PendingFlush {
+  Revision revision = {};
+  std::string cursor = {};  // no flushed key with a smaller name is left
+  UsageDelta left = {};     // the usage of the flushed keys that are still in the table
 };
 
 // The error for a write that would exceed the size limit of one Raft group (kNominalBytesMax).
@@ -55,8 +69,23 @@ class KeyspaceTable {
   void put(KeyspaceId keyspace, const KeyspaceRecord& record);
   // Loads a record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
+  // Stores the pending flush of a database, or erases it if it has no keys left.
+  void put_flush(KeyspaceId database, const PendingFlush& flush);
+  // Updates the usage when the record of a PendingFlush is added (`sign` is 1) or removed (-1).
+  // Returns false if the record is malformed. REQUIRES: its flushed keys have been counted.
+  [[nodiscard]] bool count_flush(KeyspaceId database, std::string_view record, int64_t sign);
   void clear();
 
+  [[nodiscard]] bool is_flushed(KeyspaceId database, const Item& item) const {
+    if (flushes_.empty()) {
+      return false;
+    }
+    const auto flush = flushes_.find(database);
+    return flush != flushes_.end() && item.modified <= flush->second.revision;
+  }
+  [[nodiscard]] const std::map<KeyspaceId, PendingFlush>& flushes() const { return flushes_; }
+  // Returns a flush of all keys that the table has for the database, including flushed ones.
+  [[nodiscard]] PendingFlush plan_flush(KeyspaceId database, Revision revision) const;
   // Returns the settings of a keyspace, or the defaults (live, no quota) if none are stored.
   [[nodiscard]] const KeyspaceRecord& record(KeyspaceId keyspace) const;
   [[nodiscard]] bool is_live(KeyspaceId keyspace) const {
@@ -98,8 +127,9 @@ class KeyspaceTable {
   [[nodiscard]] const FenceTotals& fences() const { return fences_; }
   void prefetch() const;
   // Checks the tracked usage against `recounted`. The caller computes `recounted` from the table,
-  // for every keyspace that has keys or stored settings.
-  void check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted) const;
+  // for every keyspace that has keys or stored settings, and `flushed` for the flushed keys.
+  void check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted,
+                        const std::map<KeyspaceId, UsageDelta>& flushed = {}) const;
 
  private:
   struct KeyspaceState {
@@ -116,6 +146,7 @@ class KeyspaceTable {
   const EvictionState& eviction_;
   std::map<KeyspaceId, KeyspaceState> keyspaces_;
   std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
+  std::map<KeyspaceId, PendingFlush> flushes_;   // by database
   bool has_any_quota_ = false;
   // The sums over all keyspaces. A node polls them, so they must not need a walk.
   UsageDelta total_;

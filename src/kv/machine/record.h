@@ -11,10 +11,10 @@
 //            creation varint, version varint, [expiry stamp], [uncompressed size varint],
 //            [earliest expiry stamp of a hash's fields], value
 //   flags  = bit 0     the expiry stamp is present
-//            bit 1     the value is compressed (compression.h), and its uncompressed size is
-//            present bits 2-4  the redis::Type bit 5     the expiry stamp of the hash's fields is
-//            present bit 6     the header has a fixed size: the first three numbers are u64, and
-//            the expiry
+//            bit 1     the value is compressed (compression.h), and its original size is present
+//            bits 2-4  the redis::Type
+//            bit 5     the expiry stamp of the hash's fields is present
+//            bit 6     the header has a fixed size: the first three numbers are u64, and the expiry
 //                      stamp is always present. See kInPlaceBytesMin
 //            bit 7     the expiry stamp has only 7 bytes, and KeyExpiry::window_bits u8 follows it
 //   For a collection such as a list, the value is its header (redis::CollectionHeader in
@@ -30,6 +30,11 @@
 //   flags  = bits 0-1  0 in use, 1 dropped and being emptied, 2 dropped and empty
 //            bit 2     the two compression fields are present
 //
+// kKeyspaceMeta (2), with the name "flush": a flush whose keys are not all erased yet. It exists
+// from format level 3 on. See PendingFlush in keyspace_table.h.
+//   record = revision varint, cursor bytes, and the usage of those keys: keys, bytes, bytes saved
+//            by compression, keys with a TTL, and their bytes, each a varint
+//
 // kKeyspaceMeta (2), with a name that begins with 0x00: the largest fencing token seen for a lock.
 // The rest of the name and the record are defined in verb/fence.h.
 //
@@ -37,7 +42,7 @@
 //   definition  name   = 0x00, name of the index
 //               record = index number varint, stage u8, unique u8, path bytes, cursor bytes
 //   entry       name   = 0x01, index number u16 big-endian, encoded value (kv/verbs/index_key.h),
-//   key
+//                        key
 //               record = empty
 //
 // kRow (4): elements of a collection, or metadata such as a script. See redis/store.h.
@@ -433,6 +438,7 @@ struct KeyspaceRecord {
   uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
 };
 inline constexpr std::string_view kSettingsRecordName = "quota";
+inline constexpr std::string_view kFlushRecordName = "flush";
 // The largest fencing token of each lock is stored in a record whose name begins with this byte.
 inline constexpr char kFenceTag = 0;
 inline constexpr uint8_t kHasCompressionSetting = 4;

@@ -595,7 +595,8 @@ redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
 // or has expired. The lookup does not count as an access for LRU or LFU.
 uint8_t RedisStore::frequency_of(redis::DbKey db_key) const {
   const TableKey key(keyspace_of(parent_, db_key.db), RecordKind::kKey, db_key.key);
-  if (!live_record(keys_.table(), key, now_).item.found()) {
+  const Item item = live_record(keys_.table(), key, now_).item;
+  if (!item.found() || keys_.keyspaces().is_flushed(keyspace_of(parent_, db_key.db), item)) {
     return UINT8_MAX;
   }
   return std::min<uint8_t>(executor_.rows_.eviction().frequency_of(key.view(), now_),
@@ -756,6 +757,8 @@ Status RedisStore::check_growth() const {
 namespace {
 
 constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
+// Erasing this many flushed keys takes about as long as one step of RedisRows::sweep().
+constexpr uint64_t kFlushedKeysPerStep = 2;
 // Number of keys that the leader samples for each key that it evicts.
 constexpr uint64_t kSamples = 5;
 // How long a request to evict keys (SetEvictionTarget) stays in effect. A node that is still over
@@ -855,7 +858,12 @@ uint64_t seed_at(Revision revision, Stamp now) {
 }  // namespace
 
 Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
-  return AdminResult{rows_.sweep(std::min<uint64_t>(command.limit, limits::kExpireItemsMax))};
+  const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
+  uint64_t keys_left = (max - rows_.sweep(max)) * kFlushedKeysPerStep;
+  const std::map<KeyspaceId, PendingFlush>& flushes = keys_.keyspaces().flushes();
+  while (!flushes.empty() && keys_.erase_flushed(flushes.begin()->first, keys_left)) {
+  }
+  return AdminResult{max - keys_left / kFlushedKeysPerStep};
 }
 
 // ---- unacknowledged pops ------------------------------------------------------------------------
@@ -1048,7 +1056,7 @@ std::string RedisExecutor::choose_victims(KeyspaceId parent, uint64_t excess, St
 // ---- expired fields of hashes -------------------------------------------------------------------
 
 // Returns an encoded command that removes expired fields from hashes of one database, or an empty
-// string. It skips dropped keyspaces, whose hashes are about to be deleted anyway.
+// string. It skips flushed keys and dropped keyspaces, which are about to be erased anyway.
 std::string RedisExecutor::expire_fields_command(Stamp now) const {
   constexpr size_t kHashesMax = 256;
   std::optional<KeyspaceId> database;
@@ -1057,7 +1065,9 @@ std::string RedisExecutor::expire_fields_command(Stamp now) const {
   (void)keys_.field_expiry_queue().for_each_due(now, [&](Stamp, std::string_view table_key) {
     const TableKeyParts parts = parts_of(table_key);
     if (database.value_or(parts.keyspace) == parts.keyspace &&
-        keys_.keyspaces().is_live(parent_keyspace(parts.keyspace))) {
+        keys_.keyspaces().is_live(parent_keyspace(parts.keyspace)) &&
+        !keys_.keyspaces().is_flushed(parts.keyspace,
+                                      key_record_of(*keys_.table().find(table_key)).item)) {
       database = parts.keyspace;
       redis::append_command(std::array{redis::kExpireFieldsCommand, parts.name}, commands);
     }
@@ -1080,8 +1090,7 @@ std::string RedisExecutor::expire_fields_command(Stamp now) const {
 // So while any node has subscriptions, this returns "immediately", and due_step() computes how long
 // to wait.
 Stamp RedisExecutor::next_due() const {
-  const bool has_work =
-      rows_.has_garbage() || !rows_.subscribed_nodes().empty() || is_eviction_due();
+  const bool has_work = has_garbage() || !rows_.subscribed_nodes().empty() || is_eviction_due();
   const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
   if (has_work) {
     return Stamp();
@@ -1122,11 +1131,10 @@ ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeat
       step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
     }
   }
-  // The elements of deleted collections count towards the table's size until a background
-  // SweepDeleted has freed them. Do not evict before that, or live keys would be removed
-  // needlessly.
+  // Garbage counts towards the table's size until SweepDeleted has freed it. Do not evict before
+  // that, or live keys would be removed needlessly.
   if (const uint64_t excess = bytes_over_goal();
-      step.command.empty() && excess > 0 && !rows_.has_garbage()) {
+      step.command.empty() && excess > 0 && !has_garbage()) {
     const KeyspaceId parent = choose_keyspace(seed_at(sequencer_.revision(), now));
     step = {choose_victims(parent, excess, now), kEvictionRetryPause};
   }
@@ -1139,7 +1147,7 @@ ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeat
       step.command = std::move(command);
     }
   }
-  if (step.command.empty() && rows_.has_garbage()) {
+  if (step.command.empty() && has_garbage()) {
     kv::encode(Command(SweepDeleted{sweep_items}), step.command);
   }
   return step;

@@ -81,6 +81,10 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   [[nodiscard]] Answer run(const SetEvictionTarget& command, const ApplyContext& context);
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] bool is_eviction_due() const;
+  // True if SweepDeleted has work: flushed keys, or the elements of deleted collections.
+  [[nodiscard]] bool has_garbage() const {
+    return rows_.has_garbage() || !keys_.keyspaces().flushes().empty();
+  }
   // Chooses the next background command that the leader should propose, if any. `sweep_items`
   // limits the steps of one SweepDeleted command (see RedisRows::sweep()).
   [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats,
@@ -164,6 +168,9 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] redis::KeyEntry find(redis::DbKey key, bool with_value) const override;
   [[nodiscard]] const Table& table() const override { return keys_.table(); }
   [[nodiscard]] std::string keys_prefix(redis::DbIndex db) const override;
+  [[nodiscard]] uint64_t key_count(redis::DbIndex db) const override {
+    return keys_.keyspaces().usage(keyspace_of(parent_, db)).keys;
+  }
   [[nodiscard]] uint32_t keyspace() const override { return parent_.value(); }
   [[nodiscard]] uint64_t revision() const override {
     return executor_.sequencer_.revision().value();
@@ -221,8 +228,7 @@ class RedisStore final : public redis::Store {
   std::optional<bool> starts_with_pop_;
   uint64_t nominal_bytes_before_ = 0;
   uint64_t memory_bytes_before_ = 0;
-  uint64_t written_bytes_ =
-      0;  // the size of written rows and messages, which KeyStore does not count
+  uint64_t written_bytes_ = 0;   // of rows and messages, which KeyStore does not count
   uint64_t collected_work_ = 0;  // the part of work() that collect_cost() must not report
   mutable std::optional<KeyHandle> handle_;
 };

@@ -239,6 +239,20 @@ bool RedisRows::remove_unacked_pop(std::string_view pop_id, std::string& record,
   return true;
 }
 
+// There is at most one record for each connection, and it usually lives for milliseconds.
+void RedisRows::drop_unacked_pops(std::span<const KeyspaceId> databases) {
+  std::vector<Table::Cursor> dropped;
+  for (Table::Cursor at = table_.at_or_after(kUnackedPopPrefix);
+       at.valid() && at.key().starts_with(kUnackedPopPrefix); at.next()) {
+    UnackedPop unacked;
+    (void)parse_unacked_pop(at.record(), unacked);
+    if (std::ranges::count(databases, keyspace_of(unacked.keyspace, unacked.db)) > 0) {
+      dropped.push_back(at);
+    }
+  }
+  erase_all(dropped);
+}
+
 std::vector<std::string_view> RedisRows::expired_pop_ids(Stamp now) const {
   std::vector<std::string_view> pop_ids;
   (void)unacked_pops_.for_each_due(now, [&](Stamp, std::string_view key) {

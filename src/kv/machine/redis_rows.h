@@ -144,6 +144,8 @@ class RedisRows {
   // `record` receives the erased bytes, and `unacked` the parsed fields, which point into them.
   [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
                                         UnackedPop& unacked);
+  // Erases the records of all unacknowledged pops from these databases.
+  void drop_unacked_pops(std::span<const KeyspaceId> databases);
   // Erases up to kExpireItemsMax Pub/Sub subscriptions of the node process with the id `listener`.
   // Returns the number erased.
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);

@@ -183,7 +183,7 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const
   const Stamp expiry = keys_.next_expiry();
   ExpiryDecision step;
   const int64_t turn = now.micros() % 8;
-  if (turn == 7 && rows_.has_garbage()) {
+  if (turn == 7 && redis_->has_garbage()) {
     kv::encode(kv::Command(SweepDeleted{cleanup_items_}), step.command);
   } else if (turn == 6 && keyspace_commands_.has_work()) {
     kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
@@ -289,13 +289,18 @@ size_t State::memory_bytes() const {
 State::MemoryStats State::memory() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = keyspaces_.evictable_bytes();
+  uint64_t flushed_keys = 0;
+  for (const auto& [database, flush] : keyspaces_.flushes()) {
+    flushed_keys += static_cast<uint64_t>(flush.left.keys);
+  }
   return {
       .used_bytes = records + rows_.memory_bytes() +
                     std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
                     std::min(messages().memory_bytes(), limits::kKvHistoryBytesMax),
       .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, keyspaces_.key_bytes()),
       .evicted_keys = redis_->evicted_keys(),
-      .expired_keys = keys_.expired_keys()};
+      .expired_keys = keys_.expired_keys(),
+      .flushed_keys = flushed_keys};
 }
 
 SetEvictionTarget State::shrink_by(uint64_t bytes) const {

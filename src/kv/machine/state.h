@@ -20,7 +20,7 @@
 //      have reached kKvEntryWorkBytesMax together, its remaining commands are rejected and change
 //      nothing. redis_executor.h describes the limits for Redis commands.
 //
-// A snapshot consists of the format version u8 (currently 4), the revision u64, and the snapshot of
+// A snapshot consists of the format version u8 (currently 5), the revision u64, and the snapshot of
 // the table (table.h).
 #pragma once
 
@@ -162,6 +162,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     uint64_t evictable_bytes = 0;  // an estimate of the part that eviction can free
     uint64_t evicted_keys = 0;     // by this replica, since it was created
     uint64_t expired_keys = 0;     // counted in the same way as evicted_keys
+    uint64_t flushed_keys = 0;     // deleted by a flush, but not freed yet
   };
   [[nodiscard]] MemoryStats memory() const;
   // Returns a command that makes the group evict enough keys to free about `bytes` of memory on

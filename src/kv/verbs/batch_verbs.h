@@ -122,6 +122,23 @@ struct DeleteRange {
   bool operator==(const DeleteRange&) const = default;
 };
 
+// Deletes all keys of a keyspace in one group at once, for FLUSHALL ASYNC and FLUSHDB ASYNC.
+// SweepDeleted frees their memory afterwards. If one of the databases has an index, nothing is
+// deleted, and the answer has `more` set; DeleteRange must then be used instead.
+struct Flush {
+  using Answer = DeleteResult;
+  static constexpr uint8_t kLevel = 3;
+  static constexpr Verb kInternal = {.name = {}, .text = {}, .levels = {kLevel}};
+  KeyspaceId keyspace = {};
+  bool has_all_databases = false;  // also flush the other Redis databases of the keyspace
+  void need(auto& needs) const { needs.range(DeleteRange::kVerb.rights, keyspace, "", ""); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("has_all_databases", self.has_all_databases);
+  }
+  bool operator==(const Flush&) const = default;
+};
+
 struct Compare {
   // The property of the key that is compared. kExpiryTime is its expiry time (see Item::ends()).
   enum class Property : uint8_t {

@@ -57,7 +57,7 @@ struct Fenced {
 using Command = std::variant<Put, PutMany, DeleteRange, RedisBatch, RateLimit, ExpireDue,
                              SetKeyspace, DropKeyspace, Cleanup, SetCompression, CreateIndex,
                              DropIndex, Fenced, AcknowledgePops, SweepDeleted, DropSubscriptions,
-                             Evict, SetEvictionTarget, ResetFence>;
+                             Evict, SetEvictionTarget, ResetFence, Flush>;
 
 // The writes that have no command of their own in the state machine. The Api translates each into a
 // batch of Redis commands (a RedisBatch); see redis_translator.h.

@@ -70,7 +70,7 @@ struct Item {
 };
 
 struct Change {
-  // Clients that watch keys receive only kPut, kDelete and kExpire.
+  // Clients that watch keys receive only kPut, kDelete, kExpire and kFlush.
   enum class Kind : uint8_t {
     kPut = 0,
     kDelete = 1,
@@ -87,6 +87,7 @@ struct Change {
     // A node process has stopped or timed out, and its Pub/Sub subscriptions were removed.
     // `version` holds the id of that process.
     kForgotten = 10,
+    kFlush = 11,  // all keys of the database were deleted; `key` is empty
   };
   Kind kind = Kind::kPut;
   Revision revision = {};
@@ -114,6 +115,8 @@ struct Change {
       io("previous", self.previous);
     }
   }
+  // True for the changes that ChangeSequencer keeps in the history of Pub/Sub messages only.
+  [[nodiscard]] bool is_pubsub() const { return kind >= Kind::kMessage && kind != Kind::kFlush; }
   bool operator==(const Change&) const = default;
 };
 
@@ -250,9 +253,9 @@ struct ChangeFeedPage {  // the answer to trail: one page of a group's changes
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 11> kNamesOf<kv::Change::Kind> = {
-    "put",   "delete",  "expire",  "touch",         "settle",   "drop",
-    "index", "unindex", "message", "shard_message", "forgotten"};
+inline constexpr std::array<std::string_view, 12> kNamesOf<kv::Change::Kind> = {
+    "put",   "delete",  "expire",  "touch",         "settle",    "drop",
+    "index", "unindex", "message", "shard_message", "forgotten", "flush"};
 template <>
 inline constexpr std::array<std::string_view, 6> kNamesOf<redis::Type> = redis::kTypeNames;
 // kClearing and kFailed are both shown as "failed". They only differ in whether the entries of the

@@ -40,7 +40,7 @@ struct PutResult {  // the answer to put, append and set_range
   bool operator==(const PutResult&) const = default;
 };
 
-struct DeleteResult {  // the answer to delete, delete_many and delete_range
+struct DeleteResult {  // the answer to delete, delete_many, delete_range and flush
   uint64_t count = 0;
   Revision revision = {};  // the group's revision after the command
   bool more = false;       // delete_range stopped at its limit

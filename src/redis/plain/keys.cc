@@ -237,6 +237,9 @@ using VisitKey = std::function<bool(std::string_view name, Type type)>;
 bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey& visit) {
   call.count_lookups(0);
   const StoreView& view = call.context.view;
+  if (view.key_count(db) == 0) {
+    return true;  // the table may still have millions of flushed keys
+  }
   const std::string prefix = view.keys_prefix(db);
   std::string start_key = prefix + std::string(first);
   state::Table::Cursor at = view.table().at_or_after(start_key);
@@ -264,7 +267,7 @@ bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey
 }
 
 // The keys of the selected database are adjacent in the sorted table. This returns the range of
-// their positions. As in Redis, expired keys are included until they are removed.
+// their positions, which includes expired and flushed keys until they are removed.
 IndexRange ranks_of_keys(const Call& call) {
   const std::string prefix = call.context.view.keys_prefix(call.context.db);
   const state::Table& table = call.context.view.table();
@@ -298,8 +301,7 @@ void scan_keys(Call& call) {
 }
 
 void dbsize(Call& call) {
-  const IndexRange ranks = ranks_of_keys(call);
-  call.reply.integer(static_cast<int64_t>(ranks.end - ranks.begin));
+  call.reply.integer(static_cast<int64_t>(call.context.view.key_count(call.context.db)));
 }
 
 void randomkey(Call& call) {
@@ -316,7 +318,7 @@ void randomkey(Call& call) {
     call.reply.bulk(name);
     return false;
   };
-  // The chosen key may have expired. Take the next live key, wrapping around at the end.
+  // The chosen key may be gone. Take the next live key, wrapping around at the end.
   if (for_each_key(call, db, random_key, write_key) && for_each_key(call, db, {}, write_key)) {
     call.reply.null();
   }

@@ -341,7 +341,10 @@ Revision WaitQueues::follow(GroupId group, Revision after) {
 // woken per element. For a stream, all readers are woken, even if the key was deleted. The commands
 // are collected before any is woken, because a woken command may complete at once and change the
 // queue.
-void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& change) {
+void WaitQueues::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
+  if (change.kind == kv::Change::Kind::kFlush) {
+    return on_gap(group);
+  }
   const auto entry = change.kind > kv::Change::Kind::kExpire
                          ? queues_.end()
                          : queues_.find(std::tuple(keyspace, change.key));

@@ -36,6 +36,7 @@ struct ProcessStats {
   uint64_t state_bytes_max = 0;
   uint64_t evicted_keys = 0;
   uint64_t expired_keys = 0;
+  uint64_t flushed_keys = 0;  // deleted by a flush, but not freed yet
   uint64_t state_bytes_peak = 0;
   uint64_t system_bytes = 0;  // the memory of the machine or control group
   uint64_t fences = 0;

@@ -115,6 +115,7 @@ void add_memory(const InfoSources& sources, InfoWriter& writer) {
     add_size("used_memory_peak", std::max(stats.state_bytes_peak, stats.state_bytes));
     writer.line("used_memory_fences", stats.fence_bytes);
     writer.line("fences", stats.fences);
+    writer.line("lazyfree_pending_objects", stats.flushed_keys);
     add_size("total_system_memory", stats.system_bytes);
     writer.line("mem_fragmentation_ratio",
                 format_quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));

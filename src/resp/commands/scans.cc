@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands that cover the keys of all groups: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHALL, and the
-// subcommands of CLUSTER that list the keys of a slot. None of them is atomic.
+// subcommands of CLUSTER that list the keys of a slot. None of them is atomic across groups.
 #include <algorithm>
 
 #include "base/codec.h"
@@ -441,7 +441,10 @@ void start_dbsize(Client& client, Arguments, ReplyTicket ticket) {
       });
 }
 
-// One FLUSHDB or FLUSHALL. The databases are flushed concurrently, so they share log entries.
+constexpr Duration kFlushRetryPause = Duration::millis(2);
+
+// One synchronous FLUSHDB or FLUSHALL. The databases are flushed concurrently, so they share log
+// entries.
 struct FlushCall {
   ReplyTarget target;
   size_t databases_left;
@@ -463,7 +466,8 @@ struct FlushCall {
 
 // Deletes the keys of a database in batches. Keys that are added meanwhile may be deleted, too. The
 // caller's rights are checked only for the first batch; for the others, `caller` is null.
-void flush(const std::shared_ptr<FlushCall>& call, redis::DbIndex db, const Caller* caller) {
+void flush_in_steps(const std::shared_ptr<FlushCall>& call, redis::DbIndex db,
+                    const Caller* caller) {
   Client& client = call->target.client();
   client.context().kv.delete_range(
       {.keyspace = kv::keyspace_of(client.keyspace(), db), .is_flush = true},
@@ -471,12 +475,40 @@ void flush(const std::shared_ptr<FlushCall>& call, redis::DbIndex db, const Call
       [call, db](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
         const ReplyTarget& target = call->target;
         if (removed.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
-          target.client().context().run_after(Duration::millis(2),
-                                              [call, db] { flush(call, db, nullptr); });
+          target.client().context().run_after(kFlushRetryPause,
+                                              [call, db] { flush_in_steps(call, db, nullptr); });
         } else if (removed.ok() && removed->more) {
-          flush(call, db, nullptr);
+          flush_in_steps(call, db, nullptr);
         } else {
           call->on_database_done(removed.status());
+        }
+      });
+}
+
+void flush_sync(const ReplyTarget& target, const kv::Flush& command, const Caller* caller) {
+  const auto call = std::make_shared<FlushCall>(
+      FlushCall{target, command.has_all_databases ? redis::kDatabases : size_t{1}});
+  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
+    if (command.has_all_databases || db == kv::db_of(command.keyspace)) {
+      flush_in_steps(call, db, caller);
+    }
+  }
+}
+
+// Deletes the keys of each group at once. A database with an index must be flushed in steps.
+void flush_async(const ReplyTarget& target, const kv::Flush& command, const Caller* caller) {
+  target.client().context().kv.flush(
+      command, {.session = state::kOwnSession, .caller = caller},
+      [target, command](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
+        if (removed.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
+          target.client().context().run_after(
+              kFlushRetryPause, [target, command] { flush_async(target, command, nullptr); });
+        } else if (!removed.ok()) {
+          target.fail(removed.status());
+        } else if (removed->more) {
+          flush_sync(target, command, nullptr);
+        } else {
+          target.finish([](ReplyWriter& reply) { reply.ok(); });
         }
       });
 }
@@ -484,19 +516,17 @@ void flush(const std::shared_ptr<FlushCall>& call, redis::DbIndex db, const Call
 template <bool kAllDatabases>
 void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
   const ReplyTarget target = reply_target_of(client, ticket);
-  const bool is_valid = arguments.size() == 1 || equals_ignore_case(arguments[1], "async") ||
-                        equals_ignore_case(arguments[1], "sync");
+  const bool is_async = arguments.size() > 1 && equals_ignore_case(arguments[1], "async");
+  const bool is_valid =
+      arguments.size() == 1 || is_async || equals_ignore_case(arguments[1], "sync");
   if (!is_valid || arguments.size() > 2) {
     return target.fail(kSyntaxError);
   }
-  const auto call =
-      std::make_shared<FlushCall>(FlushCall{target, kAllDatabases ? redis::kDatabases : 1});
-  if (!kAllDatabases) {
-    return flush(call, client.login().db(), client.caller());
+  const kv::Flush command{client.database(), kAllDatabases};
+  if (is_async && client.context().kv.proposer().active_level() >= kv::Flush::kLevel) {
+    return flush_async(target, command, client.caller());
   }
-  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
-    flush(call, db, client.caller());
-  }
+  flush_sync(target, command, client.caller());
 }
 
 constexpr CommandSpec kScanCommands[] = {

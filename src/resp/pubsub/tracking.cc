@@ -334,11 +334,21 @@ void TrackingTable::set_keys_max(size_t count) {
 }
 
 void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
-  if (change.kind > kv::Change::Kind::kTouch) {
-    return;
-  }
-  const kv::KeyspaceId parent = kv::parent_keyspace(keyspace);
   const bool was_idle = to_flush_.empty();
+  if (change.kind == kv::Change::Kind::kFlush) {
+    invalidate_keyspace(kv::parent_keyspace(keyspace));
+  } else if (change.kind <= kv::Change::Kind::kTouch) {
+    invalidate_key(group, kv::parent_keyspace(keyspace), change);
+  }
+  // Changes arrive from the group in batches. Flush at the end of this batch, instead of in the
+  // next iteration of the event loop. A client then gets the invalidation for a write before the
+  // replies to any later commands.
+  if (was_idle && !to_flush_.empty()) {
+    feed_.wait_for_revision(group, change.revision, *this, [this] { flush(); });
+  }
+}
+
+void TrackingTable::invalidate_key(GroupId group, kv::KeyspaceId parent, const kv::Change& change) {
   if (const auto entry = readers_.find({parent, std::string(change.key)});
       entry != readers_.end()) {
     invalidate(entry, group, &change);
@@ -356,11 +366,19 @@ void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
       flush_soon(id);
     }
   }
-  // Changes arrive from the group in batches. Flush at the end of this batch, instead of in the
-  // next iteration of the event loop. A client then gets the invalidation for a write before the
-  // replies to any later commands.
-  if (was_idle && !to_flush_.empty()) {
-    feed_.wait_for_revision(group, change.revision, *this, [this] { flush(); });
+}
+
+void TrackingTable::invalidate_keyspace(kv::KeyspaceId parent) {
+  auto entry = readers_.lower_bound({parent, {}});
+  for (; entry != readers_.end() && entry->first.first == parent; entry = readers_.erase(entry)) {
+    items_ -= entry->second.size();
+    key_bytes_ -= kTrackedBytes + entry->first.second.size();
+  }
+  for (auto& [id, tracker] : trackers_) {
+    if (tracker.keyspace() == parent) {
+      tracker.invalidate_all();
+      flush_soon(id);
+    }
   }
 }
 

@@ -187,6 +187,8 @@ class TrackingTable final : private ChangeFeed::Listener {
   // Invalidates a tracked key for the clients that have read it. `change` is null if the key has
   // not changed, but is being evicted from the tracking table.
   void invalidate(Readers::iterator entry, GroupId group = {}, const kv::Change* change = nullptr);
+  void invalidate_key(GroupId group, kv::KeyspaceId parent, const kv::Change& change);
+  void invalidate_keyspace(kv::KeyspaceId parent);
   void flush_soon(uint64_t connection);
   void flush();
   void tick();

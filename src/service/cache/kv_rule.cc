@@ -57,6 +57,7 @@ class TouchedKeyCollector {
   // The keys that these commands remove are unknown until the commands are applied, but
   // invalidation happens before that, so all cached values of the group are invalidated.
   void operator()(const kv::DeleteRange&) { out_.all_lines = true; }
+  void operator()(const kv::Flush&) { out_.all_lines = true; }
   void operator()(const kv::DropKeyspace&) { out_.all_lines = true; }
   void operator()(const kv::Cleanup&) { out_.all_lines = true; }
   // Expiry needs no invalidation, because cacheable_response() never lets a value be cached beyond
