@@ -72,6 +72,7 @@ std::vector<Command> commands() {
       CreateIndex{keyspace, "mails", "user.mail", true},
       DropIndex{keyspace, "mails"},
       ResetFence{keyspace, "report", 3},
+      Flush{keyspace, true},
       DropKeyspace{keyspace},
       Cleanup{99},
       Fenced{{DomainId(3), "report", Token(1u << 20)},
