@@ -255,7 +255,7 @@ uint64_t Api<M>::route(Validated<V> checked, const CallOptions& options, DoneOf<
   if constexpr (MayBlock<V>) {
     return wait(verb, options, std::move(done));
   } else if constexpr (kIsQuery<V>) {
-    if constexpr (MergesAnswers<V>) {
+    if constexpr (kHooksOf<V>.merge) {
       read_all(verb, options, std::move(done));
     } else {
       read(verb, options, std::move(done));
@@ -322,7 +322,7 @@ template <class M>
 template <class V, class Command>
 void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions& options,
                         DoneOf<V> done) {
-  if constexpr (requires { command.epoch(); }) {
+  if constexpr (kHooksOf<Command>.epoch) {
     // The command includes the version (epoch) of the routing settings; for a queue, that is the
     // number of partitions. A retry through a lagging node may carry an older epoch, and so differ
     // from the first attempt. The group would then reject it permanently, for reusing an
@@ -347,7 +347,7 @@ void Api<M>::read(const V& verb, const CallOptions& options, DoneOf<V> done) {
 template <class M>
 template <class V>
 void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done) {
-  if constexpr (requires { V::kIsHeartbeat; }) {
+  if constexpr (verb_of<V>().is_heartbeat) {
     send_heartbeat(group, encodable<typename M::Query>(verb), options, reader(done));
   } else {
     const LocalReadView view = proposer().read_here(group, M::kService, options.mode);
@@ -396,7 +396,7 @@ void Api<M>::run_step(std::shared_ptr<StepwiseCall<V>> stepwise_call, const Call
 
 template <class V>
 [[nodiscard]] std::string subject_of_wait(const V& verb) {
-  if constexpr (requires { verb.subject(); }) {
+  if constexpr (kHooksOf<V>.subject) {
     return verb.subject();
   } else {
     return std::string(name_of(verb));
@@ -470,7 +470,7 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
     Waiters::Outcome outcome = Waiters::Outcome::kServed;
     if (is_empty) {
       outcome = Waiters::Outcome::kEmpty;
-      if constexpr (requires { retained->verb->on_empty(); }) {
+      if constexpr (kHooksOf<V>.on_empty) {
         retained->verb->on_empty();
       }
     } else if (has_failed) {
@@ -480,7 +480,7 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
     if (next == Waiters::NextAction::kAnswer) {
       retained->done(answer, origin);
     }
-    if constexpr (HasUndo<V>) {
+    if constexpr (kHooksOf<V>.undo) {
       if (next == Waiters::NextAction::kUndo && answer.ok() && !is_empty) {
         send(retained->verb->undo(*answer),
              CallOptions{.fence = retained->options.fence, .is_internal = true},
@@ -489,7 +489,7 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
     }
   };
   uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query takes no items, so it reserves none
-  if constexpr (requires { retained->verb->demand(); }) {
+  if constexpr (kHooksOf<V>.demand) {
     demand = retained->verb->demand();
   }
   return {.group = group,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Call: the options of a call to a service, and the optional members of a verb, which the Api
-// detects at compile time:
+// Call: the options of a call to a service, and the optional methods of a verb. The verb must list
+// those that it defines in Verb::hooks.
 //
 //   advance(step, total)      The command runs in steps, one log entry each. Adds the result of a
 //                             step to the total, and returns true if another step is needed.
@@ -14,16 +14,12 @@
 //                             because it had stopped waiting.
 //   subject()                 Names the object to wait on; passed to the state machine's ready().
 //                             Default: the name of the first resource.
-//   kMayGrow, or may_grow()   The command may enlarge the state, so it is rejected while the
-//                             node is short of memory.
-//   kIsHeartbeat              The query renews leases, so only the leader answers it.
+//   may_grow()                Replaces Verb::may_grow, if that depends on the fields.
+//   epoch()                   The version of the routing settings that the command expects.
 //
 // To choose the group for a verb, the name of the first object that it acts on is hashed like a
 // key. If the machine has a function home_of(verb), the result of that function is hashed instead.
 #pragma once
-
-#include <concepts>
-#include <vector>
 
 #include "base/caller.h"
 #include "base/function.h"
@@ -31,6 +27,7 @@
 #include "state/batch.h"
 #include "state/proposer.h"
 #include "verb/fence.h"
+#include "verb/hooks.h"
 
 namespace quorate::verb {
 
@@ -73,17 +70,17 @@ template <class Answer>
 
 template <class V>
 [[nodiscard]] bool may_grow(const V& verb) {
-  if constexpr (requires { verb.may_grow(); }) {
+  if constexpr (kHooksOf<V>.may_grow) {
     return verb.may_grow();
   } else {
-    return requires { V::kMayGrow; };
+    return verb_of<V>().may_grow;
   }
 }
 
 // Returns true if a blocking call may continue after an attempt has failed with this code.
 template <class V>
 [[nodiscard]] bool may_retry(const V& verb, Code code) {
-  if constexpr (requires { verb.is_at_most_once(); }) {
+  if constexpr (kHooksOf<V>.is_at_most_once) {
     if (verb.is_at_most_once() && code == Code::kUnknownOutcome) {
       return false;
     }
@@ -92,21 +89,11 @@ template <class V>
 }
 
 template <class V>
-concept RunsInSteps = requires(V& verb, const typename V::Answer& step, typename V::Answer& total) {
-  { verb.advance(step, total) } -> std::same_as<bool>;
-};
+concept RunsInSteps = kHooksOf<V>
+.advance;
 template <class V>
-concept MergesAnswers = requires(const V& verb, const std::vector<typename V::Answer>& answers) {
-  { verb.merge(answers) } -> std::same_as<typename V::Answer>;
-};
-template <class V>
-concept MayBlock = requires(const typename V::Answer& answer) {
-  { V::is_empty(answer) } -> std::same_as<bool>;
-};
-template <class V>
-concept HasUndo = requires(const V& verb, const typename V::Answer& answer) {
-  verb.undo(answer);
-};
+concept MayBlock = kHooksOf<V>
+.is_empty;
 
 // A service may partition one named object, such as a queue, over several groups.
 // M::PartitionRouter<Api<M>> then routes the calls for such objects. If a request reaches the wrong

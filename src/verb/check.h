@@ -17,6 +17,7 @@
 
 #include "base/limits.h"
 #include "verb/field_table.h"
+#include "verb/hooks.h"
 #include "verb/rules.h"
 
 namespace quorate::verb {
@@ -127,7 +128,7 @@ template <class T>
 
 // A reference to a verb that has passed check(). Only of() creates one. Code that routes a
 // request takes this type, so it cannot run before the check.
-template <class V>
+template <ListsItsHooks V>
 class Validated {
  public:
   // Validates the command or query `verb`, which must outlive the result.

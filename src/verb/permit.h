@@ -14,6 +14,7 @@
 #include "state/machine.h"
 #include "verb/fence.h"
 #include "verb/field_table.h"
+#include "verb/hooks.h"
 #include "verb/rules.h"
 
 namespace quorate::verb {
@@ -140,12 +141,12 @@ struct RequiredRightsVisitor {
 // Requiring no rights at all is a compile error, because every caller could then use the operation.
 template <class V, class Sink>
 void report_required_rights(const V& verb, Sink& needs) {
-  if constexpr (requires { verb.need(needs); }) {
+  if constexpr (kHooksOf<V>.need) {
     verb.need(needs);
   } else {
     static_assert(has_resource<V>(), "mark a field as Resource::kName, or declare need()");
     uint8_t required = V::kVerb.rights;
-    if constexpr (requires { verb.rights(); }) {
+    if constexpr (kHooksOf<V>.rights) {
       required = verb.rights();
     } else {
       static_assert(V::kVerb.rights != 0, "kVerb must name the rights that the verb needs");

@@ -104,6 +104,25 @@ inline constexpr Rule kAnyValue = {};
   return requested == 0 || requested > max ? max : requested;
 }
 
+// The optional methods of a verb. A verb must list exactly those that it defines, so a misspelled
+// one does not compile (hooks.h). call.h describes them, unless another place is named here.
+struct Hooks {
+  bool need = false;    // see permit.h
+  bool rights = false;  // see permit.h
+  bool error = false;   // see FieldError
+  bool may_grow = false;
+  bool advance = false;
+  bool merge = false;
+  bool is_empty = false;
+  bool subject = false;
+  bool demand = false;
+  bool on_empty = false;
+  bool is_at_most_once = false;
+  bool undo = false;
+  bool epoch = false;
+  bool operator==(const Hooks&) const = default;
+};
+
 struct Verb {
   std::string_view name;
   std::string_view text;  // documentation
@@ -131,6 +150,10 @@ struct Verb {
   std::string_view details = {};  // documentation that follows `text`
   // The call may block, for example on a lock, so the console leaves it out of latency statistics.
   bool waits = false;
+  // The command may enlarge the state, so it is rejected while the node is short of memory.
+  bool may_grow = false;
+  bool is_heartbeat = false;  // the query renews leases, so only the leader answers it
+  Hooks hooks = {};
 };
 
 // The names of a service. Its state machine declares them in the constant kName.
@@ -214,8 +237,8 @@ concept DeclaredVerb = requires {
 
 inline constexpr Verb kSinceFirst = {};
 // Returns the Verb that describes the command or query T. A public operation declares its Verb as
-// T::kVerb. An internal operation needs a Verb only for its version and format levels. So it
-// declares T::kInternal only if it was added or extended after the format freeze.
+// T::kVerb. An internal operation declares T::kInternal only if it has hooks, or if it was added or
+// extended after the format freeze.
 template <class T>
 constexpr const Verb& verb_of() {
   if constexpr (DeclaredVerb<T>) {

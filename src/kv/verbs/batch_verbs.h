@@ -32,8 +32,8 @@ struct PutMany {
       .details =
           "The request needs one round of consensus in each Raft group that holds some of the "
           "keys. An item may have a ttl or an expires_at_ms. Use key_base64 and value_base64 for "
-          "binary data."};
-  static constexpr bool kMayGrow = true;
+          "binary data.",
+      .may_grow = true};
   static constexpr Rule kIfAllAbsent = {
       .text = "Only if none of the keys exists. All keys must be in one group."};
   struct Item {
@@ -106,7 +106,8 @@ struct DeleteRange {
                                  .cli_text = "{count} deleted",
                                  .details =
                                      "One request deletes at most 'limit' keys in each Raft group. "
-                                     "The response says whether more keys remain."};
+                                     "The response says whether more keys remain.",
+                                 .hooks = {.need = true}};
   static constexpr Rule kLimit = {.example = "1000"};
   KeyspaceId keyspace = {};
   Range range = {};
@@ -157,7 +158,9 @@ struct Compare {
 // reason changes nothing, and the other operations still take effect.
 struct Txn {
   using Answer = TxnResult;
-  static constexpr Verb kVerb = {"transact", "Run several operations atomically."};
+  static constexpr Verb kVerb = {.name = "transact",
+                                 .text = "Run several operations atomically.",
+                                 .hooks = {.need = true, .error = true}};
   using Op = std::variant<Get, Put, Delete, Touch, Increment, Append, SetRange>;
   KeyspaceId keyspace = {};  // the keyspace of the compares and of all operations
   std::vector<Compare> compares = {};
@@ -243,8 +246,9 @@ struct CreateIndex {
                                  .details =
                                      "The index is built in the background, and every write keeps "
                                      "it up to date. Use dots for a nested field, as in user.age. "
-                                     "A unique index requires a keyspace with a single partition."};
-  static constexpr bool kMayGrow = true;
+                                     "A unique index requires a keyspace with a single partition.",
+                                 .may_grow = true,
+                                 .hooks = {.need = true, .error = true}};
   static constexpr Rule kField = {.example = R"("user.age")"};
   static constexpr Rule kUnique = {
       .text = "Reject a write if another key has the same value in this field."};
@@ -272,7 +276,8 @@ struct DropIndex {
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/kv:drop_index",
                                  .cli_text = "{changed?ok:there was no such index}",
-                                 .details = "Its memory is freed in the background."};
+                                 .details = "Its memory is freed in the background.",
+                                 .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }
@@ -291,7 +296,8 @@ struct ResetFence {
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/kv:reset_fence",
                                  .cli_text = "{changed?ok:the keyspace had no token of this lock}",
-                                 .details = verb::kResetDetails};
+                                 .details = verb::kResetDetails,
+                                 .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   std::string_view lock = {};
   uint64_t domain = 0;  // a verb::DomainId

@@ -27,8 +27,9 @@ struct Put {
       .rights = rights::kWrite,
       .http = "PUT /v1/kv/{key...}",
       .cli_text = "ok, version {version}",
-      .details = "On success, a majority of the replicas has the value on disk."};
-  static constexpr bool kMayGrow = true;
+      .details = "On success, a majority of the replicas has the value on disk.",
+      .may_grow = true,
+      .hooks = {.rights = true}};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -58,7 +59,8 @@ struct Delete {
                                  .rights = rights::kWrite,
                                  .http = "DELETE /v1/kv/{key...}",
                                  .cli_text = "{count} deleted",
-                                 .details = "If there is no such key, 'count' is 0."};
+                                 .details = "If there is no such key, 'count' is 0.",
+                                 .hooks = {.rights = true}};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   WriteCondition condition = {};
@@ -160,7 +162,8 @@ struct SetRange {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv/{key...}/set_range",
                                  .cli_text = "ok, version {version}",
-                                 .details = "A gap before the offset is filled with zero bytes."};
+                                 .details = "A gap before the offset is filled with zero bytes.",
+                                 .hooks = {.error = true}};
   static constexpr Rule kOffset = {.text = "The position of the first byte to overwrite."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
@@ -184,7 +187,8 @@ struct RateLimit {
                                  .text = "Take tokens from a rate limiter, atomically.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:rate_limit",
-                                 .details = "All clients that use the same name share the bucket."};
+                                 .details = "All clients that use the same name share the bucket.",
+                                 .hooks = {.error = true}};
   // The limit on token counts. Buckets count in millionths of a token, and that number multiplied
   // by the longest period in microseconds must fit into 128 bits.
   static constexpr uint64_t kTokensMax = 1'000'000'000'000;

@@ -134,7 +134,8 @@ struct Scan {
       .text = "List keys in order, by prefix or by range (end is exclusive).",
       .rights = rights::kRead,
       .http = "POST /v1/kv:scan",
-      .details = "Each response is one page. Send its 'resume' value to get the next page."};
+      .details = "Each response is one page. Send its 'resume' value to get the next page.",
+      .hooks = {.need = true}};
   // Limits a page for HTTP clients to 1 MiB, because encoding a larger one as JSON would block the
   // event loop. A page always has at least one item.
   static constexpr Rule kPageBytes = {.default_value = 1 << 20, .internal = true};
@@ -167,7 +168,10 @@ struct Scan {
 // Reads the key changes that happened after the revision `after`, oldest first.
 struct Changes {
   using Answer = ChangeList;
-  static constexpr Verb kVerb = {"watch", "List the changes of keys.", rights::kRead};
+  static constexpr Verb kVerb = {.name = "watch",
+                                 .text = "List the changes of keys.",
+                                 .rights = rights::kRead,
+                                 .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   std::string_view prefix = {};
   Revision after = {};
@@ -191,7 +195,8 @@ struct Stats {
       .text = "Show the number and total size of the keys.",
       .rights = rights::kRead,
       .http = "GET /v1/kv:stats",
-      .cli_text = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire"};
+      .cli_text = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire",
+      .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }
@@ -231,7 +236,8 @@ struct Find {
       .details =
           "The keys are sorted by value, then by key. Give one value, a range of values, or "
           "nothing for the whole index. A range only matches values of the same type as its "
-          "bounds: numbers, strings or booleans."};
+          "bounds: numbers, strings or booleans.",
+      .hooks = {.need = true}};
   static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
   // Clients do not give `begin` and `end` directly; they are computed from an IndexValueRange.
   static constexpr Rule kBound = {.max = kPlace.max, .internal = true};
@@ -301,7 +307,8 @@ struct Indexes {
       .http = "GET /v1/kv:indexes",
       .details =
           "Building a unique index fails if two keys have the same value. The response then names "
-          "one of those keys, and you should drop the index."};
+          "one of those keys, and you should drop the index.",
+      .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }

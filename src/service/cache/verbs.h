@@ -60,7 +60,8 @@ struct Put {
       .text = "Store a value. Once the request has succeeded, no node serves the old value.",
       .http = "POST /v1/caches/{region}/put",
       .reply = "ok",
-      .cli_text = "stored"};
+      .cli_text = "stored",
+      .hooks = {.need = true}};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -81,7 +82,8 @@ struct Delete {
                                  .text = "Delete values. Keys without a value are ignored.",
                                  .http = "POST /v1/caches/{region}/delete",
                                  .reply = "count",
-                                 .cli_text = "deleted {count}"};
+                                 .cli_text = "deleted {count}",
+                                 .hooks = {.need = true}};
   std::string_view region = {};
   std::vector<std::string_view> keys = {};
   static void fields(auto& self, auto& io) {
@@ -103,7 +105,8 @@ struct Cas {
       .text = "Compare and swap: store the value if the key still has this version.",
       .http = "POST /v1/caches/{region}/cas",
       .reply = "swapped",
-      .cli_text = "{swapped?stored:not stored, the key has another version}"};
+      .cli_text = "{swapped?stored:not stored, the key has another version}",
+      .hooks = {.need = true}};
   static constexpr Rule kVersion = {
       .text =
           "The expected version. 0 means that the key must have no value and no load in progress.",
@@ -132,7 +135,8 @@ struct CasMany {
                                  .text = "Compare and swap many keys, each independently.",
                                  .http = "POST /v1/caches/{region}/cas_many",
                                  .word = "casmany",
-                                 .reply = "results"};
+                                 .reply = "results",
+                                 .hooks = {.need = true}};
   struct Item {
     std::string_view key = {};
     std::string_view value = {};
@@ -169,7 +173,8 @@ struct PutMany {
                                  .http = "POST /v1/caches/{region}/put_many",
                                  .word = "putmany",
                                  .reply = "count",
-                                 .cli_text = "stored {count}"};
+                                 .cli_text = "stored {count}",
+                                 .hooks = {.need = true}};
   struct Item {
     std::string_view key = {};
     std::string_view value = {};
@@ -206,7 +211,8 @@ struct Load {
       .text =
           "Return the value. On a miss, return a load token: the exclusive right to store "
           "a value. Other callers wait until the value is stored or the token's lease has expired.",
-      .http = "POST /v1/caches/{region}/load"};
+      .http = "POST /v1/caches/{region}/load",
+      .hooks = {.need = true, .is_empty = true}};
   static constexpr Rule kLease = {.min = 1,
                                   .max = limits::kSessionTtlMillisMax,
                                   .text = "Time limit for storing the loaded value (default: 10s).",
@@ -236,7 +242,8 @@ struct CompleteLoad {
           "since load, or if the lease has expired.",
       .http = "POST /v1/caches/{region}/store",
       .reply = "ok",
-      .cli_text = "stored"};
+      .cli_text = "stored",
+      .hooks = {.need = true}};
   static constexpr Rule kLoad = {
       .min = 1, .text = "The token from the 'load' response.", .example = "17"};
   std::string_view region = {};
@@ -262,7 +269,8 @@ struct Invalidate {
                                  .rights = rights::kWrite | rights::kDangerous,
                                  .http = "POST /v1/caches/{region}/invalidate",
                                  .reply = "count",
-                                 .cli_text = "deleted {count}"};
+                                 .cli_text = "deleted {count}",
+                                 .hooks = {.need = true}};
   static constexpr Rule kPrefix = {.min = 1,
                                    .max = limits::kKeyBytesMax,
                                    .text = "The prefix of the keys.",
@@ -283,7 +291,8 @@ struct Get {
       .name = "get",
       .text = "Return the current value, from the node's memory if it is cached there.",
       .http = "POST /v1/caches/{region}/get",
-      .reply = "value"};
+      .reply = "value",
+      .hooks = {.need = true}};
   std::string_view region = {};
   std::string_view key = {};
   static void fields(auto& self, auto& io) {
@@ -300,7 +309,8 @@ struct GetMany {
       .name = "get_many",
       .text = "Return the current values of many keys. Each key is read separately.",
       .http = "POST /v1/caches/{region}/get_many",
-      .word = "getmany"};
+      .word = "getmany",
+      .hooks = {.need = true}};
   std::string_view region = {};
   std::vector<std::string_view> keys = {};
   static void fields(auto& self, auto& io) {
@@ -337,7 +347,8 @@ struct Configure {
       .http = "PUT /v1/caches/{region}",
       .word = "set",
       .reply = "ok",
-      .cli_text = "{created?created:changed}"};
+      .cli_text = "{created?created:changed}",
+      .hooks = {.need = true}};
   static constexpr Rule kEntries = {
       .min = 1,
       .text = "Maximum number of values that each node caches (default: 100000).",
@@ -399,7 +410,8 @@ struct Drop {
       .rights = rights::kAdmin,
       .http = "DELETE /v1/caches/{region}",
       .reply = "ok",
-      .cli_text = "removed"};
+      .cli_text = "removed",
+      .hooks = {.need = true}};
   static constexpr Rule kForce = {
       .text = "Discard the values that have not been saved to the backing store yet."};
   std::string_view region = {};
@@ -432,7 +444,8 @@ struct ListSettings {
       .name = "settings",
       .text = "List the settings of all configured regions, including Redis passwords.",
       .rights = rights::kAdmin,
-      .http = "GET /v1/caches"};
+      .http = "GET /v1/caches",
+      .hooks = {.need = true}};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "The last region of the previous page."};
   std::string_view after = {};

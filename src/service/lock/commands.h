@@ -110,7 +110,6 @@ struct OwnerRef {
 // this lease. The owner lives for at least the lease duration after each renewal.
 struct OpenOwner {
   using Answer = lock::OwnerLease;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "open",
       .text = "Create an owner (the identity that holds locks), or renew it with this lease.",
@@ -119,7 +118,8 @@ struct OpenOwner {
       .cli_text = "{opened?opened:renewed}",
       .details =
           "The owner expires, and its locks are released, if it is not renewed within its "
-          "lease."};
+          "lease.",
+      .may_grow = true};
   OwnerRef owner = {};
   Duration lease = {};
   static constexpr void fields(auto& self, auto& io) {
@@ -197,7 +197,6 @@ namespace quorate::service::lock {
 // lock is not free, the request is queued, or rejected if `wait` is zero.
 struct Acquire {
   using Answer = lock::AcquireResult;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "acquire",
       .text = "Take several locks, all or none.",
@@ -205,7 +204,9 @@ struct Acquire {
       .http = "POST /v1/locks:acquire",
       .version = 1,
       .details = "A waiting owner gets none of the locks until all of them are free.",
-      .waits = true};
+      .waits = true,
+      .may_grow = true,
+      .hooks = {.error = true}};
   static constexpr Rule kItems = {.min = 1,
                                   .max = limits::kLockItemsMax,
                                   .text = "The locks.",

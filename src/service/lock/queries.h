@@ -100,7 +100,8 @@ struct Stats {
   static constexpr Verb kVerb = {.name = "stats",
                                  .text = "Show how many locks, owners and waits there are.",
                                  .rights = 0,
-                                 .http = "GET /v1/locks:stats"};
+                                 .http = "GET /v1/locks:stats",
+                                 .hooks = {.need = true}};
   static constexpr Rule kWhere = {.max = limits::kKeyspacesMax,
                                   .text = kDomain.text,
                                   .is_local = true,

@@ -60,14 +60,15 @@ struct Export {
 
 struct Restore {
   using Answer = BulkOperationResult;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {.name = "restore",
                                  .text =
                                      "Append the messages of a backup to a queue. A message keeps "
                                      "its number if the queue has not used that number yet.",
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/queues/{queue...}/restore",
-                                 .word = "-"};
+                                 .word = "-",
+                                 .may_grow = true,
+                                 .hooks = {.error = true}};
   // The maximum is half the range of an id, so that ids assigned after a restore cannot overflow.
   static constexpr Rule kNumber = {.max = INT64_MAX,
                                    .text = "Number of the message in the backup."};

@@ -68,7 +68,6 @@ template <class Message>
 
 struct Produce {
   using Answer = ProduceResult;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "produce",
       .text =
@@ -76,7 +75,9 @@ struct Produce {
           "disk. Its field `known` counts the duplicates, which are detected by their id.",
       .rights = rights::kWrite,
       .http = "POST /v1/queues/{queue...}/produce",
-      .reply = "ids"};
+      .reply = "ids",
+      .may_grow = true,
+      .hooks = {.error = true}};
 
   struct Message {
     static constexpr Rule kBody = {.max = limits::kValueBytesMax,
@@ -141,7 +142,6 @@ struct Produce {
 // number up to the last one counts as a duplicate.
 struct Append {
   using Answer = ProduceResult;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "append",
       .text =
@@ -149,7 +149,9 @@ struct Append {
           "that were already received are skipped; `known` in the response counts them.",
       .rights = rights::kWrite,
       .reply = "known",
-      .cli_text = "known before: {known}"};
+      .cli_text = "known before: {known}",
+      .may_grow = true,
+      .hooks = {.error = true}};
   static constexpr Rule kWriter = {.min = 1,
                                    .max = limits::kNameBytesMax,
                                    .text = "Name of the writer, which sends one batch at a time.",
@@ -216,7 +218,13 @@ struct Consume {
           "are delivered again. If the queue has no message, wait for one.",
       .rights = kConsumeRights,
       .http = "POST /v1/queues/{queue...}/consume",
-      .reply = "messages"};
+      .reply = "messages",
+      .hooks = {.is_empty = true,
+                .subject = true,
+                .demand = true,
+                .on_empty = true,
+                .is_at_most_once = true,
+                .undo = true}};
   static constexpr Rule kLimit = {.min = 1,
                                   .max = limits::kBatchItemsMax,
                                   .text = "Maximum number of messages to return (default: 1).",

@@ -28,6 +28,8 @@ namespace quorate::service::queue {
 struct Partitioned {
   using Op = std::variant<Configure, Produce, Consume, Ack, Nack, Extend, Purge, Redrive, Drop,
                           Restore, Append>;
+  static constexpr Verb kInternal = {
+      .name = {}, .text = {}, .hooks = {.error = true, .epoch = true}};
   static constexpr Rule kPartitions = {.min = 2, .max = limits::kPartitionsMax};
 
   uint64_t partition = 0;

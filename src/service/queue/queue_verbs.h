@@ -117,7 +117,8 @@ struct Purge {
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/queues/{queue...}/messages",
                                  .reply = "count",
-                                 .cli_text = "removed {count}"};
+                                 .cli_text = "removed {count}",
+                                 .hooks = {.advance = true}};
 
   std::string_view queue = {};
   bool dead = false;
@@ -142,7 +143,8 @@ struct Redrive {
                                  .text = "Move all dead messages to the end of the queue.",
                                  .rights = rights::kAdmin,
                                  .reply = "count",
-                                 .cli_text = "sent again: {count}"};
+                                 .cli_text = "sent again: {count}",
+                                 .hooks = {.advance = true}};
 
   std::string_view queue = {};
   MessageId through = {};
@@ -235,7 +237,8 @@ struct List {
                                  .text = "List queues with their counts, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/queues",
-                                 .page = "queues"};
+                                 .page = "queues",
+                                 .hooks = {.merge = true}};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
                                    .resource = ResourceRole::kName};

@@ -42,7 +42,6 @@ inline constexpr Rule kParallel = {
 // because the script sees the rows in that job's state.
 struct Submit {
   using Answer = SubmitResult;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
       .text = "Run an SQL script until its input ends or the job is cancelled.",
@@ -53,7 +52,9 @@ struct Submit {
       .version = 2,
       .details =
           "A worker checks the script. An invalid script fails the job, whose status shows the "
-          "error."};
+          "error.",
+      .may_grow = true,
+      .hooks = {.need = true}};
   static constexpr Rule kScript = {.min = 1,
                                    .max = limits::kStreamScriptBytesMax,
                                    .text = "The SQL.",
@@ -260,7 +261,8 @@ struct List {
       .rights = rights::kRead,
       .http = "GET /v1/jobs",
       .word = "ls",
-      .details = "A very long list omits source tables and shortens errors."};
+      .details = "A very long list omits source tables and shortens errors.",
+      .hooks = {.merge = true}};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
                                    .resource = ResourceRole::kName};
@@ -279,7 +281,8 @@ struct ListWorkers {
   static constexpr Verb kVerb = {.name = "workers",
                                  .text = "List the workers with their slots and jobs.",
                                  .rights = rights::kRead,
-                                 .http = "GET /v1/stream-workers"};
+                                 .http = "GET /v1/stream-workers",
+                                 .hooks = {.merge = true}};
   static constexpr Rule kPoolPrefix = {.max = limits::kNameBytesMax,
                                        .text = "Only pools whose names begin with this prefix.",
                                        .resource = ResourceRole::kName};

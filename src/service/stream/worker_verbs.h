@@ -46,7 +46,8 @@ struct LeaseJobs {
                                  .text = "Get a job to run. If there is none, wait for one.",
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/take",
-                                 .reply = "jobs"};
+                                 .reply = "jobs",
+                                 .hooks = {.is_empty = true, .undo = true}};
   static constexpr Rule kSlots = {.min = 1,
                                   .max = limits::kStreamSlotsMax,
                                   .text = "How many jobs the worker runs at a time (default: 1).",
@@ -82,7 +83,8 @@ struct CommitCheckpoint {
                                      "The response lists the files that are still needed.",
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/complete",
-                                 .reply = "keep"};
+                                 .reply = "keep",
+                                 .hooks = {.error = true}};
   static constexpr Rule kNumber = {
       .min = 1,
       .text = "Number of the checkpoint: one more than the previous one.",
@@ -258,13 +260,13 @@ struct Leave {
 // not_found if the worker's lease has expired, in which case the worker has lost its jobs.
 struct Heartbeat {
   using Answer = HeartbeatResult;
-  static constexpr bool kIsHeartbeat = true;
   static constexpr Verb kVerb = {
       .name = "beat",
       .text = "Send a worker's heartbeat. The response lists the jobs it should run.",
       .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/beat",
-      .reply = "jobs"};
+      .reply = "jobs",
+      .is_heartbeat = true};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {

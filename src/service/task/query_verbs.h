@@ -53,7 +53,8 @@ struct Wait {
                                      "`ended` is false and the counts are zero.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/end",
-                                 .reply = "outcome"};
+                                 .reply = "outcome",
+                                 .hooks = {.is_empty = true, .subject = true}};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -74,7 +75,8 @@ struct List {
   static constexpr Verb kVerb = {.name = "list",
                                  .text = "List the runs of all pools, newest first.",
                                  .rights = rights::kRead,
-                                 .http = "GET /v1/runs"};
+                                 .http = "GET /v1/runs",
+                                 .hooks = {.merge = true}};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
                                    .resource = ResourceRole::kName};
@@ -162,7 +164,8 @@ struct ListEvents {
           "last changes. If there are none, wait.",
       .rights = rights::kRead,
       .http = "GET /v1/runs/{run...}/events",
-      .reply = "tasks"};
+      .reply = "tasks",
+      .hooks = {.is_empty = true, .subject = true}};
   static constexpr Rule kAfter = {
       .text = "The last sequence number that was received (default: 0, from the beginning)."};
   static constexpr Rule kOnlyEnds = {.text = "Only tasks that have ended (default: false)."};
@@ -201,7 +204,8 @@ struct ListWorkers {
                                  .text = "List the workers of all pools, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/workers",
-                                 .reply = "workers"};
+                                 .reply = "workers",
+                                 .hooks = {.merge = true}};
   static constexpr Rule kOfPool = {
       .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = ResourceRole::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,

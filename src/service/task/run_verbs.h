@@ -106,14 +106,15 @@ struct SettingsUpdate {
 // needs an idempotency key.
 struct Submit {
   using Answer = SubmitResult;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
       .text = "Add tasks to a run, all or none. The run is created if it does not exist.",
       .rights = rights::kWrite,
       .http = "POST /v1/runs/{run...}/tasks",
       .reply = "added",
-      .cli_text = "{added} added"};
+      .cli_text = "{added} added",
+      .may_grow = true,
+      .hooks = {.error = true}};
 
   struct Task {
     static constexpr Rule kName = {
@@ -318,7 +319,6 @@ struct Cancel {
 // name as a prefix, so the same access rights apply to both runs.
 struct Rerun {
   using Answer = RerunResult;
-  static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {.name = "retry",
                                  .text =
                                      "Run finished tasks again, as a new run with the same "
@@ -326,7 +326,8 @@ struct Rerun {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/runs/{run...}/retry",
                                  .reply = "run",
-                                 .cli_text = "{run}"};
+                                 .cli_text = "{run}",
+                                 .may_grow = true};
   static constexpr Rule kTasks = {.min = 1,
                                   .max = limits::kTaskBatchMax,
                                   .text = "Positions of the tasks.",
@@ -352,7 +353,8 @@ struct Drop {
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/runs/{run...}",
                                  .reply = "ok",
-                                 .cli_text = "removed"};
+                                 .cli_text = "removed",
+                                 .hooks = {.need = true}};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;

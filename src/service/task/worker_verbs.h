@@ -84,7 +84,8 @@ struct Register {
                                  .rights = kWorkerRights,
                                  .http = "PUT /v1/workers/{worker...}",
                                  .reply = "instance",
-                                 .cli_text = "instance {instance}"};
+                                 .cli_text = "instance {instance}",
+                                 .hooks = {.error = true}};
   static constexpr Rule kCpu = {.min = 1,
                                 .max = 100'000,
                                 .text = "Number of processors available for tasks (default: 1).",
@@ -142,7 +143,8 @@ struct UpdateStatus {
           "attribute that is omitted keeps its value.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/status",
-      .word = "-"};
+      .word = "-",
+      .hooks = {.error = true}};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -175,7 +177,8 @@ struct LeaseTasks {
       .text = "Get tasks to run. If none fits the free resources of the worker, wait for one.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/take",
-      .reply = "tasks"};
+      .reply = "tasks",
+      .hooks = {.is_empty = true, .subject = true, .demand = true, .undo = true}};
   static constexpr Rule kNumber = {.text =
                                        "Sequence number, which must increase with each request. A "
                                        "delayed request with an outdated number gets no tasks.",
@@ -281,7 +284,8 @@ struct Report {
       .rights = kWorkerRights,
       .http = "POST /v1/attempts/report",
       .reply = "fates",
-      .cli_text = "counted {counted}"};
+      .cli_text = "counted {counted}",
+      .hooks = {.error = true}};
   static constexpr Rule kResults = {
       .min = 1, .max = limits::kTasksPerWorkerMax, .text = "The results."};
 
@@ -366,7 +370,6 @@ struct RunDue {
 // A heartbeat. It is not logged; the leader records in memory that the worker is alive.
 struct Heartbeat {
   using Answer = HeartbeatResult;
-  static constexpr bool kIsHeartbeat = true;
   static constexpr Verb kVerb = {
       .name = "beat",
       .text =
@@ -374,7 +377,8 @@ struct Heartbeat {
           "not_found or lease_lost, the worker must register again.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/beat",
-      .reply = "stop"};
+      .reply = "stop",
+      .is_heartbeat = true};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -400,7 +404,8 @@ struct FetchAssigned {
           "The cluster does that for workers that have chosen push mode in `take`.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/next",
-      .reply = "tasks"};
+      .reply = "tasks",
+      .hooks = {.is_empty = true, .subject = true}};
   static constexpr Rule kAfter = {
       .text = "Skip tasks already received: pass `last` from the latest take or next response.",
       .example = "0"};
