@@ -6,6 +6,7 @@
 #include <optional>
 #include <utility>
 #include "clients/cpp/changes.h"
+#include "clients/embedded/unlocking_reactor.h"
 #include "os/loop.h"
 
 namespace quorate {
@@ -146,7 +147,7 @@ void Host::run(bool http, std::promise<Status> opened) {
   os::ignore_broken_pipes();
   server::NodeRuntime::Options options;
   options.http = http;
-  options.shares_loop = true;
+  options.install_reactor = install_unlocking_reactor;
   options.cache_mutex = &cache_mutex_;
   Result<std::unique_ptr<server::NodeRuntime>> runtime =
       server::NodeRuntime::open(config_, log_, options);

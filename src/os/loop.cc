@@ -6,7 +6,6 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 #include <boost/asio/buffer.hpp>
-#include <boost/asio/detail/epoll_reactor.hpp>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/posix/stream_descriptor.hpp>
 #include <boost/asio/signal_set.hpp>
@@ -57,24 +56,11 @@ int check_descriptor(int descriptor) {
   return descriptor;
 }
 
-// Unlocks a shared loop during epoll_wait(). Asio's public interface cannot do that, because
-// run_one() both waits and runs a handler. The reactor only waits, and queues the ready operations.
-class UnlockingReactor final : public asio::detail::epoll_reactor {
- public:
-  UnlockingReactor(asio::io_context& owner, Loop& loop) : epoll_reactor(owner), loop_(loop) {}
-
-  void run(long timeout_micros, asio::detail::op_queue<asio::detail::operation>& ready) override {
-    loop_.run_unlocked([&] { epoll_reactor::run(timeout_micros, ready); });
-  }
-
- private:
-  Loop& loop_;
-};
-
 // The reactor must be installed before the first descriptor is created, which would install Asio's.
-asio::io_context& with_reactor(asio::io_context& context, Loop& loop, bool is_shared) {
-  if (is_shared) {
-    asio::add_service<asio::detail::epoll_reactor>(context, new UnlockingReactor(context, loop));
+asio::io_context& with_reactor(asio::io_context& context, Loop& loop,
+                               Loop::InstallReactor install) {
+  if (install != nullptr) {
+    install(context, loop);
   }
   return context;
 }
@@ -83,7 +69,7 @@ asio::io_context& with_reactor(asio::io_context& context, Loop& loop, bool is_sh
 
 struct Loop::Reactor {
   explicit Reactor(Loop& loop)
-      : wake(with_reactor(context, loop, loop.options_.is_shared),
+      : wake(with_reactor(context, loop, loop.options_.install_reactor),
              check_descriptor(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))) {}
 
   // The argument 1 is Asio's concurrency hint: only one thread runs this context. Other threads may

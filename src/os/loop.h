@@ -189,14 +189,18 @@ class Loop final : public env::Timer {
  public:
   enum class Phase : uint8_t { kStep, kSubmit, kSend, kDisk };
 
+  using InstallReactor = void (*)(boost::asio::io_context& context, Loop& loop);
+
   struct Options {
     // How long to busy-poll before sleeping in the kernel. Polling avoids the wake-up, which costs
     // tens of microseconds on a virtual machine. A polling loop yields its CPU to waiting threads.
     // Only one loop per process polls at a time. A loop polls less often if it keeps finding no
     // input.
     Duration spin = {};
-    // Enables try_run_inline(). The loop must then be created, run and destroyed on one thread.
-    bool is_shared = false;
+    // If set, the loop is shared: other threads may call try_run_inline(). The function must give
+    // the new context a reactor that waits inside run_unlocked(). A shared loop must be created,
+    // run and destroyed on one thread.
+    InstallReactor install_reactor = nullptr;
   };
 
   struct Counters {
@@ -242,10 +246,10 @@ class Loop final : public env::Timer {
 
   // Runs `action` on the calling thread, with the same exclusive access to the loop's objects that
   // a callback has. Does nothing if the loop is busy. `action` must be short, and must not use
-  // sockets or files. REQUIRES: Options::is_shared.
+  // sockets or files. REQUIRES: the loop is shared.
   template <class Action>
   void try_run_inline(Action action) {
-    ASSERT(options_.is_shared);
+    ASSERT(is_shared());
     const std::unique_lock lock(objects_mutex_, std::try_to_lock);
     if (!lock.owns_lock()) {
       return;
@@ -282,13 +286,14 @@ class Loop final : public env::Timer {
  private:
   struct Reactor;
 
+  [[nodiscard]] bool is_shared() const { return options_.install_reactor != nullptr; }
   void lock_objects() {
-    if (options_.is_shared) {
+    if (is_shared()) {
       objects_mutex_.lock_for_loop();
     }
   }
   void unlock_objects() {
-    if (options_.is_shared) {
+    if (is_shared()) {
       objects_mutex_.unlock_for_loop();
     }
   }
@@ -326,7 +331,7 @@ class Loop final : public env::Timer {
   bool yield_requested_ = false;
   uint32_t yields_to_skip_ = 0;
   bool stop_ = false;
-  LoopMutex objects_mutex_;  // used only if Options::is_shared
+  LoopMutex objects_mutex_;  // used only if the loop is shared
 
   std::mutex mutex_;  // guards the members below, which other threads access
   std::vector<Callback> posted_;

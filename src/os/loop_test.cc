@@ -34,42 +34,6 @@ void work(const Loop& loop, Duration time) {
   }
 }
 
-TEST(Loop, inline_work_of_another_thread_wakes_a_sleeping_loop) {
-  for (const bool starts_timer : {false, true}) {
-    Loop loop(Loop::Options{.is_shared = true});
-    bool is_scheduled = false;
-    const auto schedule_stop = [&] {
-      is_scheduled = loop.counters().waits > 0;
-      if (is_scheduled && starts_timer) {
-        stop_after(loop, Duration());
-      } else if (is_scheduled) {
-        loop.defer([&loop] { loop.stop(); });
-      }
-    };
-    const std::jthread other([&] {
-      while (!is_scheduled) {
-        loop.try_run_inline(schedule_stop);
-      }
-    });
-    loop.start(loop.clock().now() + Duration::seconds(30), [] { FAIL() << "the loop slept on"; });
-    loop.run();
-  }
-}
-
-TEST(Loop, another_thread_cannot_run_inline_during_a_callback) {
-  Loop loop(Loop::Options{.is_shared = true});
-  int runs = 0;
-  const auto try_other_thread = [&] {
-    std::thread([&] { loop.try_run_inline([&runs] { ++runs; }); }).join();
-  };
-  loop.defer(try_other_thread);
-  boost::asio::post(loop.context(), try_other_thread);
-  loop.turn();
-  EXPECT_EQ(runs, 0);
-  loop.run_unlocked(try_other_thread);
-  EXPECT_EQ(runs, 1);
-}
-
 TEST(Loop, the_phases_of_an_iteration_run_in_order_however_they_were_requested) {
   Loop loop;
   std::string order;

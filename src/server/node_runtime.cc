@@ -313,7 +313,8 @@ Status NodeRuntime::prepare_crash_guard(node::Options& options) {
 }
 
 Status NodeRuntime::open_loop() {
-  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin, options_.shares_loop});
+  loop_ =
+      std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin, options_.install_reactor});
   Result<std::unique_ptr<listener::IoThreads>> io_threads =
       listener::IoThreads::start(loop_->context(), config_.io_threads);
   RETURN_IF_ERROR(io_threads);

@@ -72,7 +72,7 @@ class NodeRuntime {
     bool stops_on_failure = false;
     // True if the process runs only this node. The node may then use all file descriptors.
     bool owns_process = false;
-    bool shares_loop = false;  // see os::Loop::Options::reuse_port
+    os::Loop::InstallReactor install_reactor = nullptr;  // see os::Loop::Options
     // The lock for the node's cache if other threads read that cache, and null otherwise.
     coherence::CacheMutex* cache_mutex = nullptr;
   };
