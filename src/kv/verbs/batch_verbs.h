@@ -129,7 +129,8 @@ struct DeleteRange {
 struct Flush {
   using Answer = DeleteResult;
   static constexpr uint8_t kLevel = 3;
-  static constexpr Verb kInternal = {.name = {}, .text = {}, .levels = {kLevel}};
+  static constexpr Verb kInternal = {
+      .name = {}, .text = {}, .levels = {kLevel}, .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   bool has_all_databases = false;  // also flush the other Redis databases of the keyspace
   void need(auto& needs) const { needs.range(DeleteRange::kVerb.rights, keyspace, "", ""); }

@@ -380,6 +380,13 @@ Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber numb
 // ---- cancelling ---------------------------------------------------------------------------------
 
 Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
+  if (!command.name.empty()) {
+    const Result<const Run*> found = scheduler_.find_run_with_task(command.pool, command.name);
+    RETURN_IF_ERROR(found);
+    const std::string run_name((*found)->record->name);
+    return run(Cancel{run_name, command.pool, {(*found)->by_name.find(command.name)->second}},
+               context);
+  }
   Run* const run = scheduler_.find_run(command.pool, command.run);
   if (run == nullptr) {
     return no_such_run();

@@ -37,6 +37,8 @@ inline constexpr Rule kPool = {.min = 1,
                                .example = R"("default")",
                                .resource = ResourceRole::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksPerRunMax};
+// The format level that has added the priority of a task, and cancelling a task by its name.
+inline constexpr uint8_t kTaskPriorityLevel = 3;
 
 // Changes to the settings of a run. An unset field keeps the current setting or, for a new
 // run, selects the default.
@@ -113,6 +115,8 @@ struct Submit {
       .http = "POST /v1/runs/{run...}/tasks",
       .reply = "added",
       .cli_text = "{added} added",
+      .version = 1,
+      .levels = {0, kTaskPriorityLevel},
       .may_grow = true,
       .hooks = {.error = true}};
 
@@ -174,6 +178,11 @@ struct Submit {
         .max = limits::kTaskArgumentsBytesMax,
         .text = "Display text that distinguishes the task from others with the same name.",
         .example = R"("a.png, 100")"};
+    static constexpr Rule kOwnPriority = {
+        .max = 1'000'000'000,
+        .text = "Within the run, tasks with a larger number start first (default: 0).",
+        .example = "0",
+        .since = 1};
 
     std::string_view name = {};
     std::string_view payload = {};
@@ -190,6 +199,7 @@ struct Submit {
     Duration time_limit = {};
     std::optional<uint64_t> retries = {};
     std::string_view arguments = {};
+    uint64_t priority = 0;
     static void fields(auto& self, auto& io) {
       io("name", self.name, kName);
       io("payload", self.payload, kPayload);
@@ -206,6 +216,7 @@ struct Submit {
       io("time_limit", self.time_limit, kLimit);
       io("retries", self.retries, kOwnRetries);
       io("arguments", self.arguments, kArguments);
+      io("priority", self.priority, kOwnPriority);
     }
     bool operator==(const Task&) const = default;
   };
@@ -292,7 +303,10 @@ struct Cancel {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/runs/{run...}/cancel",
                                  .reply = "count",
-                                 .cli_text = "cancelled {count}"};
+                                 .cli_text = "cancelled {count}",
+                                 .version = 1,
+                                 .levels = {0, kTaskPriorityLevel},
+                                 .hooks = {.error = true}};
   static constexpr Rule kTasks = {
       .max = limits::kTaskBatchMax,
       .text = "Cancel only the tasks at these positions (default: the whole run).",
@@ -300,16 +314,26 @@ struct Cancel {
   static constexpr Rule kReason = {.max = limits::kNameBytesMax,
                                    .text = "Reason to show in the status of the run.",
                                    .example = R"("a newer commit")"};
+  static constexpr Rule kName = {.max = limits::kTaskNameBytesMax, .since = 1, .internal = true};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
   std::vector<TaskNumber> tasks = {};
   std::string_view reason = {};
+  // If set, only the newest task with this name in kRollingRun or its predecessors is cancelled.
+  std::string_view name = {};
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("tasks", self.tasks, kTasks);
     io("reason", self.reason, kReason);
+    io("name", self.name, kName);
+  }
+  [[nodiscard]] FieldError error() const {
+    if (!name.empty() && (run != kRollingRun || !tasks.empty())) {
+      return {Code::kInvalidArgument, "only a task of the run 'tasks' can be cancelled by name"};
+    }
+    return FieldError();
   }
   bool operator==(const Cancel&) const = default;
 };

@@ -71,8 +71,7 @@ void Run::enqueue_task(const Task& task, RequirementClass& requirement_class) {
   if (sorted_tasks == queue.end()) {
     sorted_tasks = queue.emplace(std::string(avoided_worker), std::set<TaskSortKey>()).first;
   }
-  sorted_tasks->second.insert(sorted_tasks->second.end(),
-                              TaskSortKey::of(task.number, task.spec.expected));
+  sorted_tasks->second.insert(sorted_tasks->second.end(), TaskSortKey::of(task.number, task.spec));
   ++record->counts.waiting;
   ++requirement_class.waiting;
   requirement_class.runs.insert(number);
@@ -84,7 +83,7 @@ void Run::enqueue_task(const Task& task, RequirementClass& requirement_class) {
 void Run::dequeue_task(const Task& task, RequirementClass& requirement_class) {
   const auto queue = wait_queues.find(requirement_class.key);
   const auto sorted_tasks = queue->second.find(worker_to_avoid(task.task_status));
-  sorted_tasks->second.erase(TaskSortKey::of(task.number, task.spec.expected));
+  sorted_tasks->second.erase(TaskSortKey::of(task.number, task.spec));
   if (sorted_tasks->second.empty()) {
     queue->second.erase(sorted_tasks);
   }
@@ -269,6 +268,24 @@ Result<const Worker*> SchedulerIndex::find_instance(std::string_view pool, std::
                   "another process has registered as this worker in the meantime");
   }
   return worker;
+}
+
+Result<const Run*> SchedulerIndex::find_run_with_task(std::string_view pool_name,
+                                                      std::string_view task_name) const {
+  const Run* newest = nullptr;
+  if (const Pool* const pool = find_pool(pool_name)) {
+    for (auto at = pool->runs_by_name.lower_bound(kRollingRun);
+         at != pool->runs_by_name.end() && at->first.starts_with(kRollingRun); ++at) {
+      const Run& run = runs_.at(at->second);
+      if (run.by_name.contains(task_name) && (newest == nullptr || newest->number < run.number)) {
+        newest = &run;
+      }
+    }
+  }
+  if (newest == nullptr) {
+    return Status(Code::kNotFound, "there is no task with this id");
+  }
+  return newest;
 }
 
 bool SchedulerIndex::has_run(std::string_view pool, RunNumber number) const {
@@ -504,7 +521,8 @@ std::string SchedulerIndex::debug_string() const {
       for (const auto& [avoided_worker, sorted_tasks] : queue) {
         text.append(key).append(avoided_worker);
         for (const TaskSortKey& sort_key : sorted_tasks) {
-          add(sort_key.has_estimate, sort_key.inverted_duration, sort_key.task.value());
+          add(sort_key.inverted_priority, sort_key.has_estimate, sort_key.inverted_duration,
+              sort_key.task.value());
         }
       }
     }

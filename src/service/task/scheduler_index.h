@@ -72,14 +72,17 @@ struct RequirementClass {
   std::set<RunNumber> runs = {};  // the runs of the waiting tasks
 };
 
-// The order in which the waiting tasks of a run start. The longest go first, so that no long
-// task is left for the end. Tasks of unknown duration precede all others, since they may be long.
+// The order in which the waiting tasks of a run start. The highest priority goes first, and
+// then the longest task, so that no long task is left for the end. Tasks of unknown duration count
+// as the longest.
 struct TaskSortKey {
+  uint32_t inverted_priority = 0;
   bool has_estimate = false;
   uint64_t inverted_duration = 0;  // bitwise NOT of the duration, so that longer tasks sort first
   TaskNumber task = {};
-  [[nodiscard]] static TaskSortKey of(TaskNumber task, Duration expected) {
-    return {expected > Duration(), ~static_cast<uint64_t>(expected.micros()), task};
+  [[nodiscard]] static TaskSortKey of(TaskNumber task, const Submit::Task& spec) {
+    return {~static_cast<uint32_t>(spec.priority), spec.expected > Duration(),
+            ~static_cast<uint64_t>(spec.expected.micros()), task};
   }
   auto operator<=>(const TaskSortKey&) const = default;
 };
@@ -325,6 +328,9 @@ class SchedulerIndex {
   [[nodiscard]] Run* find_run(RunNumber number);
   [[nodiscard]] Run* find_run(std::string_view pool, std::string_view name);
   [[nodiscard]] const Run* find_run(std::string_view pool, std::string_view name) const;
+  // Finds the newest of the rolling run and its predecessors that has a task with this name.
+  [[nodiscard]] Result<const Run*> find_run_with_task(std::string_view pool,
+                                                      std::string_view task_name) const;
   // Returns true if the run belongs to this pool. Workers identify attempts by run number only, so
   // without this check a client could affect a run in a pool to which it has no rights.
   [[nodiscard]] bool has_run(std::string_view pool, RunNumber number) const;

@@ -229,7 +229,7 @@ std::vector<TaskNumber> build_batch(const SchedulerIndex& scheduler, const Chose
         total_duration > duration_max || bytes > kBatchBytesMax || unestimated > unestimated_max) {
       break;
     }
-    if (queue.contains(TaskSortKey::of(next, task.expected))) {
+    if (task.priority == first.priority && queue.contains(TaskSortKey::of(next, task))) {
       batch.push_back(next);
     }
   }

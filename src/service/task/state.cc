@@ -400,29 +400,10 @@ size_t size_of(const TaskView& task) {
   return bytes;
 }
 
-// Returns the newest of the rolling run and its predecessors that has a task with the name, or
-// null.
-const Run* find_run_with_task(const SchedulerIndex& scheduler, const ListResults& query) {
-  const Pool* const pool = scheduler.find_pool(query.pool);
-  if (pool == nullptr) {
-    return nullptr;
-  }
-  const Run* newest = nullptr;
-  for (auto at = pool->runs_by_name.lower_bound(kRollingRun);
-       at != pool->runs_by_name.end() && at->first.starts_with(kRollingRun); ++at) {
-    const Run& run = scheduler.runs().at(at->second);
-    if (run.by_name.contains(query.name) && (newest == nullptr || newest->number < run.number)) {
-      newest = &run;
-    }
-  }
-  return newest;
-}
-
 Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query) {
-  const Run* const run = find_run_with_task(scheduler, query);
-  if (run == nullptr) {
-    return Status(Code::kNotFound, "there is no task with this id");
-  }
+  const Result<const Run*> found = scheduler.find_run_with_task(query.pool, query.name);
+  RETURN_IF_ERROR(found);
+  const Run* const run = *found;
   const Task task = scheduler.task_of(*run, run->by_name.find(query.name)->second);
   WaitExplainer explainer;
   TaskView view = view_of(scheduler, *run, task, query.details);
