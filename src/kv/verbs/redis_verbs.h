@@ -26,6 +26,8 @@ inline constexpr Rule kWatchedKeys = {.max = 256 * 1024};
 // transaction, or part of a client's pipeline. No other client's command runs in between.
 struct RedisBatch {
   using Answer = RedisBatchResult;
+  static constexpr Verb kInternal = {
+      .name = {}, .text = {}, .hooks = {.error = true, .may_grow = true}};
   enum class Kind : uint8_t {
     // Independent commands. The group always runs the first command. It may stop before any later
     // command if the replies have grown too large or the batch has done too much work.
