@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Locks, queues and the cache under Locust, with the six operations of system C.
+"""Locks, queues and the cache under Locust, with six routes of system C.
 
     locust -f examples/bc_locustfile.py --host http://127.0.0.1:8001 \\
         --headless --users 50 --spawn-rate 10 --run-time 30s
@@ -27,18 +27,19 @@ class Client(FastHttpUser):
 
     @task(433)
     def lock_and_unlock(self):
-        claim = {"resource": f"{RUN}-{random.randrange(RESOURCES)}", "client_id": self.owner}
-        if self.client.post("/lock", json=claim).status_code == 200:
+        claim = {"resource": f"{RUN}-{random.randrange(RESOURCES)}", "owner": self.owner}
+        response = self.client.post("/lock", json={**claim, "mode": "X"})
+        if response.status_code == 200 and response.json()["data"]["status"] == "granted":
             self.client.post("/unlock", json=claim)
 
     @task(422)
     def produce(self):
-        self.client.post(f"/queue/produce/queue-{random.randrange(QUEUES)}", data="message",
-                         name="/queue/produce")
+        self.client.post("/queue/produce", json={"queue_name": f"queue-{random.randrange(QUEUES)}",
+                                                 "message": {"sender": self.owner}})
 
     @task(119)
     def consume(self):
-        self.client.get(f"/queue/consume/queue-{random.randrange(QUEUES)}", name="/queue/consume")
+        self.get_or_miss(f"/queue/consume/queue-{random.randrange(QUEUES)}", "/queue/consume")
 
     @task(78)
     def put(self):
@@ -47,7 +48,9 @@ class Client(FastHttpUser):
 
     @task(747)
     def get(self):
-        with self.client.get(f"/cache/key-{random.randrange(KEYS)}", name="/cache",
-                             catch_response=True) as response:
+        self.get_or_miss(f"/cache/key-{random.randrange(KEYS)}", "/cache")
+
+    def get_or_miss(self, path, name):
+        with self.client.get(path, name=name, catch_response=True) as response:
             if response.status_code == 404:
-                response.success()  # the key has not been written yet
+                response.success()  # the queue is empty, or the key has not been written yet

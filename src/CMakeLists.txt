@@ -2,10 +2,12 @@
 quorate_layer(server COLD
   SUBFOLDERS access backup console
   DEPENDS env login os raft wal state verb meta coherence redis redis/wire redis/lua rpc node kv
-          kv/frontend ${services} ${service_frontends} listener http resp resp/protocol)
+          kv/frontend ${services} ${service_frontends} compat listener http resp resp/protocol)
 
 # ---- protocols ----------------------------------------------------------------------------------
 
+quorate_layer(compat COLD
+  DEPENDS env state verb coherence kv ${services} service/stream/frontend http)
 set(protocols env verb kv/frontend listener http resp resp/protocol)
 foreach(service IN ITEMS service/task service/stream)
   quorate_layer(${service}/frontend COLD DEPENDS ${service} ${protocols})

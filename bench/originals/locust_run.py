@@ -34,7 +34,7 @@ def run_locust(node, seconds, pause=1):
                for row in rows_of(node.directory / "locust_stats.csv")
                for name, column in COLUMNS.items()}
     grants = client.get("/v1/locks:stats").json()["grants"] - before
-    assert grants >= figures["POST /lock requests"] > 0, "the cluster has not granted all locks"
+    assert grants >= figures["POST /unlock requests"] > 0, "a lock was released but never granted"
     return figures
 
 

@@ -37,8 +37,7 @@ bool Connection::is_cross_site(const Request& request) {
 
 namespace {
 
-Result<listener::Credentials> require_credentials(std::string_view authorization) {
-  Result<listener::Credentials> credentials = read_credentials(authorization);
+Result<listener::Credentials> require_credentials(Result<listener::Credentials> credentials) {
   if (credentials.ok() && credentials->empty()) {
     return Status(Reason::kNoCredentials);
   }
@@ -95,8 +94,9 @@ Status check_admin_allowed(const listener::Authenticator& authenticator,
 void Connection::authenticate_before_body() {
   enter_state(State::kAdmitting, shared_->options.body_timeout);
   const auto authorization = parser_->get()[boost::beast::http::field::authorization];
-  const Result<listener::Credentials> credentials =
-      require_credentials({authorization.data(), authorization.size()});
+  const auto api_key = parser_->get()["X-API-Key"];
+  const Result<listener::Credentials> credentials = require_credentials(read_credentials(
+      {authorization.data(), authorization.size()}, {api_key.data(), api_key.size()}));
   if (!credentials.ok()) {
     reject_unauthenticated(credentials.status());
     return;
@@ -147,7 +147,7 @@ void Connection::recheck_rights(Instant now) {
   }
   recheck_at_ = now + listener::Authenticator::kRecheckTimeout;
   shared_->options.authenticator->authenticate(
-      *require_credentials(exchange->request().header("Authorization").value()),
+      *read_credentials(exchange->request()),
       /*peer=*/"", [self = self(), exchange](const Result<CallerRef>& auth_result) {
         if (self->authenticated_exchange_.lock() == exchange) {
           self->end_recheck(*exchange, auth_result);
@@ -190,7 +190,7 @@ void Connection::end_recheck(SocketExchange& exchange, const Result<CallerRef>& 
 void Connection::authenticate_and_handle(const std::weak_ptr<Server::SharedState>& server,
                                          const std::shared_ptr<SocketExchange>& exchange) {
   const Result<listener::Credentials> credentials =
-      require_credentials(exchange->request().header("Authorization").value_or(""));
+      require_credentials(read_credentials(exchange->request()));
   if (!credentials.ok()) {
     exchange->send(auth_error_response(credentials.status()));
     return;

@@ -23,9 +23,9 @@ std::optional<std::string_view> strip_scheme(std::string_view header, std::strin
 
 }  // namespace
 
-Result<listener::Credentials> read_credentials(std::string_view header) {
+Result<listener::Credentials> read_credentials(std::string_view header, std::string_view api_key) {
   if (header.empty()) {
-    return listener::Credentials();
+    return listener::Credentials{"", std::string(api_key)};
   }
   const Status malformed_error(Code::kUnauthenticated, "cannot parse the Authorization header");
   if (const auto token = strip_scheme(header, "bearer")) {

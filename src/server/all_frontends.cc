@@ -10,7 +10,6 @@
 #include "service/cache/frontend/protocols.h"
 #include "service/lock/frontend/protocols.h"
 #include "service/queue/frontend/protocols.h"
-#include "service/stream/frontend/protocols.h"
 #include "service/task/frontend/protocols.h"
 
 namespace quorate::server {
@@ -27,7 +26,6 @@ constexpr HandWrittenBindings kHandWrittenBindings[] = {
     {http::bind_queue, resp::queue_resp_commands},
     {http::bind_cache, resp::cache_resp_commands},
     {http::bind_task, resp::task_resp_commands},
-    {http::bind_stream},
 };
 
 }  // namespace
@@ -46,9 +44,7 @@ resp::CommandTable::Families all_commands() {
     std::vector<std::span<const resp::CommandSpec>> families = resp::core_families();
     std::vector<std::span<const resp::CommandSpec>> hand_written;
     for (const HandWrittenBindings& service : kHandWrittenBindings) {
-      if (service.commands != nullptr) {
-        hand_written.push_back(service.commands());
-      }
+      hand_written.push_back(service.commands());
     }
     static const std::vector<resp::CommandSpec> kVerbs =
         resp::verb_specs(all_services(), hand_written);

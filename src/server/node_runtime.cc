@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
+#include "compat/compat.h"
 #include "http/admin.h"
 #include "http/bind_access.h"
 #include "http/bind_console.h"
@@ -466,6 +467,7 @@ Status NodeRuntime::open_http() {
   http::bind_keyspaces(*keyspaces_, *kv_, router_);
   server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
   http::bind_cluster(*admin_, router_);
+  compat::bind_compat({services_->apis(), node_->clock(), *loop_}, *kv_, *admin_, router_);
   bind_backups(*backups_, router_);
   http::bind_access(*principal_admin_, router_);
   console_->bind(router_);

@@ -240,22 +240,6 @@ def test_the_cli_puts_gets_and_deletes_a_cached_value(shared):
     assert quorate_cache(shared, "get", "default", "shell").returncode == 1
 
 
-def test_the_two_legacy_routes_still_work(shared):
-    client = next(iter(shared.nodes.values())).client()
-    assert client.post("/cache", {"key": "old", "value": "1"}).ok
-    assert client.get("/cache/old").body == b"1"
-
-
-@pytest.mark.parametrize("value", ["1.50", "123456789012345678901234567890", "null", "false", "[]",
-                                   r'{"value": [1, {"a": "},\":\\"}], "b": "é"}'])
-def test_post_cache_stores_any_json_value_as_it_was_written(shared, value):
-    client = shared.nodes[1].client()
-    for body in ('{"value":%s,"key":"a:,"}', ' {"key": "a:,", "v\\u0061lue" :\n%s } '):
-        assert client.post("/cache", {"key": "a:,", "value": "old"}).ok
-        assert client.call("POST", "/cache", (body % value).encode()).ok
-        assert client.get("/cache/a:,").body.decode() == value
-
-
 class Watched:
     """Increments keys while a reader runs at each node. A read is stale if it returns less than a
     value that was acknowledged before it began."""

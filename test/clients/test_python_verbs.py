@@ -30,7 +30,8 @@ WITHOUT_SCENE = {
         "GET /v1/suites/*", "GET /v1/runs/{run}/audit", "POST /v1/redis"],
     "operators use the command line": ["* /access/*", "* /cluster/*", "POST /v1/*reset_fence"],
     "for the clients of other services": [
-        "* /api/*", "* /cache*", "* /jobs/*", "POST /lock", "POST /unlock", "* /queue/*"],
+        "* /api/*", "* /cache*", "* /jobs*", "* /lock", "GET /locks", "POST /unlock", "* /queue/*",
+        "GET /health", "GET /status", "GET /taskmanagers"],
     "for backups and imports": [
         "POST /v1/kv:commands",
         "POST /v1/queues/{queue}/copy", "POST /v1/queues/{queue}/restore"],

@@ -107,7 +107,7 @@ def test_exec_checks_administrative_commands_again(node, stack):
                          ids=["deleted", "restricted", "extended"])
 def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
     root = redis.Redis(port=node.resp, password=ROOT)
-    for name in "a", "b":
+    for name in "a", "b", "c":
         assert root.execute_command("lock.acquire", name, "exclusive", "holder")
         root.execute_command("cache.load", "default", name, "lease", 60_000)
     set_grants(node, WRITER)
@@ -115,7 +115,8 @@ def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
         "queue.consume a wait 60000", "lock.acquire a exclusive one wait 60000",
         "cache.load default a wait 60000")]
     waits += [send_http(stack, node, *request) for request in (
-        ("POST /v1/queues/b/consume", '{"wait":"60s"}'), ("GET /queue/consume/c?wait=60s",),
+        ("POST /v1/queues/b/consume", '{"wait":"60s"}'),
+        ("POST /api/lock/acquire", '{"resource_id":"c","client_id":"3","lock_type":"shared"}'),
         ("POST /v1/locks/b/acquire", '{"owner":"two","wait":"60s"}'),
         ("POST /v1/caches/default/load", '{"key":"b","wait":"60s"}'))]
     time.sleep(1)
@@ -123,12 +124,11 @@ def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
     time.sleep(A_FEW_SECONDS)
     for name in "a", "b", "c":
         root.execute_command("queue.produce", name, "secret")
-    for name in "a", "b":
         root.execute_command("lock.release", name, "holder")
         root.execute_command("cache.put", "default", name, "secret")
     for response in map(rest_of, waits):
         if grants == ADMIN:
-            assert b"secret" in response or b'"token":' in response or response.startswith(b":")
+            assert re.search(rb'secret|"token":|"success":true|^:', response)
         else:
             assert b"wait was cancelled" in response or b"rights have changed" in response
 
@@ -219,7 +219,8 @@ def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhi
 # An operator needs these routes during an outage. They return no stored data.
 DIAGNOSTICS = {"/", "/access/self", "/cluster/events", "/cluster/live", "/cluster/metrics",
                "/cluster/status", "/docs", "/healthz", "/metrics", "/openapi.json",
-               "/ui/assets/{name}", "/ui/{view}"}
+               "/ui/assets/{name}", "/ui/{view}", "/health", "/api/v1/health", "/api/status",
+               "/status"}
 # These commands are diagnostics too, or only affect their own connection.
 LOCAL_COMMANDS = set("""
     acl|genpass acl|whoami client|getname client|getredir client|id client|info client|no-touch

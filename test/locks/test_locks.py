@@ -200,21 +200,6 @@ def test_an_acquire_repeated_at_another_node_replaces_the_waiting_request(shared
     assert post(first, "/v1/locks/again/release", {"owner": "b"}).json()["left"] == 0
 
 
-def test_the_legacy_routes_still_work(shared):
-    first, second, _ = shared.nodes.values()
-    for client in ("c1", "c2"):
-        body = {"resource": "r", "client_id": client, "mode": "shared", "timeout": 5,
-                "lease": "5m"}
-        assert post(first, "/lock", body).ok
-    begun = time.monotonic()
-    refused = post(second, "/lock", {"resource": "r", "client_id": "c3", "mode": "exclusive",
-                                     "timeout": 1})
-    assert refused.status == 504 and 0.9 < time.monotonic() - begun < SOON
-    for client in ("c1", "c2"):
-        assert post(second, "/unlock", {"resource": "r", "client_id": client}).ok
-    assert post(second, "/unlock", {"resource": "r", "client_id": "c1"}).status == 404
-
-
 def test_a_release_that_is_refused_as_overloaded_is_sent_again(shared, monkeypatch):
     ask, refusals = quorate.transport.Transport.ask, [quorate.ResourceExhausted("overloaded")] * 2
 

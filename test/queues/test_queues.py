@@ -120,15 +120,6 @@ def test_a_failed_or_cancelled_call_does_not_affect_its_batch(shared, requests):
     asyncio.run(work())
 
 
-def test_a_legacy_consumer_that_waits_removes_its_message(shared):
-    with queue_of(shared, "legacy") as jobs:
-        jobs.send("x", delay=0.2)
-        client = shared.running()[0].client(30)
-        assert client.get("/queue/consume/legacy?wait=20s").json()["message"]["body"] == "x"
-        assert jobs.stats()["acknowledged"] == 1
-        client.close()
-
-
 def test_the_python_client_moves_to_the_leader_of_its_queue(shared, requests):
     with queue_of(shared, "led") as jobs:
         jobs.send("x")
@@ -469,11 +460,9 @@ def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_p
         assert queue.stats()["in_flight"] == 1, "the first is still there, and comes again"
 
 
-def test_legacy_routes_and_error_responses_work_over_http(shared):
+def test_error_responses_have_their_codes(shared):
     client = shared.running()[0].client(30)
-    assert client.call("POST", "/queue/produce/old", "x").ok
-    assert client.get("/queue/consume/old").json()["message"]["body"] == "x"
-    assert client.get("/queue/consume/old").json() == {"message": None}
+    assert client.call("POST", "/v1/queues/old/messages", "x").ok
     for path, body, code in (("old/produce", {"messages": []}, "invalid_argument"),
                              ("old/ack", {"receipts": ["1-2-3"]}, "lease_lost"),
                              ("none/redrive", {}, "not_found")):

@@ -440,8 +440,8 @@ def test_jobs_export_metrics(tmp_path, directory, keep):
         def metrics():
             return client.get("/jobs/slow/metrics").json()
         # After a pause of the machine, the rate is higher until the job has caught up.
-        wait_until(lambda: 500 < metrics()["rows_per_second"] < 2000)
-        assert metrics()["rows"] > 0
+        wait_until(lambda: 500 < metrics()["throughput"] < 2000)
+        assert metrics()["records_processed"] > 0
         text = client.get("/metrics").body.decode()
         for name in ("rows_total", "lag_rows", "watermark_delay_ms", "busy_percent",
                      "blocked_percent", "checkpoint_ms", "checkpoint_bytes", "checkpoint_age_ms"):

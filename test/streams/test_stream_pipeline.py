@@ -99,6 +99,6 @@ def test_three_jobs_from_topic_to_topic_survive_their_worker(tmp_path, directory
         assert sorted(row["total"] for row in consume("stateful", 40)) == sorted(totals.values())
         http = cluster.nodes[1].client()
         wait_until(lambda: status(cluster, "simple")["rows"] == RECORDS + 1)
-        assert http.get("/jobs/simple/metrics").json()["rows"] == RECORDS + 1
+        assert http.get("/jobs/simple/metrics").json()["records_processed"] == RECORDS + 1
         wait_until(lambda: "quorate_stream_job_rows_total" in http.get("/metrics").body.decode())
         keep(cluster)

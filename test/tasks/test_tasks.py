@@ -205,12 +205,11 @@ def test_an_invalid_request_is_refused_and_changes_nothing(shared):
     client.close()
 
 
-def test_the_legacy_coordinator_routes_still_work(shared):
+def test_the_routes_of_system_d_store_workers_and_refuse_invalid_requests(shared):
     client = shared.running()[0].client(30)
     worker = {"worker_id": "worker-1", "host": "h", "port": 9001, "capabilities": ["cuda"],
               "status": "idle"}
-    assert client.post("/api/workers/register", worker).json() == {"id": "worker-1",
-                                                                   "success": True}
+    assert client.post("/api/workers/register", worker).json()["worker_id"] == "worker-1"
     task = {"task_id": "task-1", "type": "benchmark", "priority": 1,
             "worker_requirements": {"capabilities": ["cuda"]}}
     for _ in range(2):
@@ -219,8 +218,8 @@ def test_the_legacy_coordinator_routes_still_work(shared):
     assert client.post("/api/workers/status", status).ok
     assert client.post("/api/workers/status", {**status, "worker_id": "nobody"}).status == 404
     tasks = client.get("/api/tasks").json()["tasks"]
-    assert [(each["name"], each["state"]) for each in tasks] == [("task-1", "waiting")]
-    for path, body in (("workers/register", {**worker, "capabilities": {"cuda": True}}),
+    assert [(each["task_id"], each["status"]) for each in tasks] == [("task-1", "pending")]
+    for path, body in (("workers/register", {**worker, "capabilities": {"hardware": True}}),
                        ("workers/register", {**worker, "capabilities": [1]}),
                        ("workers/status", {**status, "status": 1}),
                        ("workers/status", {**status, "capabilities": []}),
@@ -238,12 +237,12 @@ def test_the_legacy_coordinator_routes_still_work(shared):
     client.close()
 
 
-def test_the_legacy_routes_survive_closed_runs_and_a_crash(directory):
+def test_the_routes_of_system_d_survive_closed_runs_and_a_crash(directory):
     def submit(name):
         assert client.post("/api/tasks/submit", {"task_id": name}).ok
 
     def listed(query=""):
-        return [each["name"] for each in client.get("/api/tasks" + query).json()["tasks"]]
+        return [each["task_id"] for each in client.get("/api/tasks" + query).json()["tasks"]]
 
     with Cluster(directory, count=1, settings=STEADY) as single:
         node = single.start().nodes[1]
@@ -252,7 +251,7 @@ def test_the_legacy_routes_survive_closed_runs_and_a_crash(directory):
         for name in ("a", "b/1", "c"):
             submit(name)
         assert client.post("/v1/runs/tasks/cancel", {"tasks": [3]}).ok
-        assert listed("?after=1&limit=1") == ["b/1"] and listed("?which=ended") == ["c"]
+        assert listed("?after=1&limit=1") == ["b/1"] and listed("?status=cancelled") == ["c"]
         assert client.call("PUT", "/v1/runs/tasks-closed-1").status == 400
         for path, body, name in (("cancel", {}, "a"), ("tasks", {"last": True}, "d")):
             assert client.post("/v1/runs/tasks/" + path, body).ok
@@ -265,8 +264,10 @@ def test_the_legacy_routes_survive_closed_runs_and_a_crash(directory):
         client = single.start().nodes[1].client(30)
         assert client.get("/v1/workers").json()["workers"][0]["status"] == "offline"
         tasks = [client.get("/api/tasks/" + name).json() for name in ("a", "b/1", "d")]
-        assert [each["state"] for each in tasks] == ["waiting", "ended", "waiting"]
-        assert json.loads(tasks[1]["payload"]) == {"task_id": "b/1"}
+        assert [each["status"] for each in tasks] == ["pending", "cancelled", "pending"]
+        assert client.post("/api/tasks/a/cancel").ok  # its run was closed meanwhile
+        assert [client.get("/api/tasks/" + name).json()["status"] for name in "ad"] == [
+            "cancelled", "pending"]
         client.close()
 
 

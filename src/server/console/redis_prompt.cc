@@ -85,8 +85,7 @@ Result<std::deque<std::string>> setup_commands(const http::Request& request) {
   using Words = std::vector<std::string_view>;
   std::deque<std::string> commands;
   if (request.caller != nullptr) {
-    const Result<listener::Credentials> login =
-        http::read_credentials(request.header("Authorization").value_or(""));
+    const Result<listener::Credentials> login = http::read_credentials(request);
     RETURN_IF_ERROR(login);
     Words words = {"AUTH", login->user, login->secret};
     if (login->user.empty()) {

@@ -173,6 +173,13 @@ class Caches final : public PolledApi {
   // Reads a logged value from the local replica, if this node leads the key's group under a lease.
   // A leader keeps no cache lines of such values, so peek() cannot find them. Never waits.
   [[nodiscard]] PeekResult peek_as_leader(const Get& verb, std::string& value);
+  // True if this node has a copy of the key that it may serve now.
+  [[nodiscard]] bool is_cached(kv::KeyspaceId region, std::string_view key) const {
+    return front_ != nullptr && front_->is_cached(coherence::line_of_key(region.value(), key));
+  }
+  [[nodiscard]] RegionUsageStats local_usage(kv::KeyspaceId region) const {
+    return front_ == nullptr ? RegionUsageStats() : usage_of(*front_, region);
+  }
   // A key-value API whose reads go through this node's cache.
   [[nodiscard]] kv::Api& kv_api() { return kv_; }
 

@@ -172,7 +172,8 @@ class TaskScript final : public MachineScript<State> {
                               .after = tasks_of(line, "after"),
                               .after_success = tasks_of(line, "needs"),
                               .expected = duration_of(line, "expected"),
-                              .time_limit = duration_of(line, "limit")});
+                              .time_limit = duration_of(line, "limit"),
+                              .priority = line.option_number("own_priority", 0)});
     }
     return submit;
   }

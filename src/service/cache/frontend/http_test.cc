@@ -68,12 +68,5 @@ TEST_F(CachesOverHttp, keys_that_are_not_text_are_listed_in_base64) {
   }
 }
 
-TEST_F(CachesOverHttp, the_two_legacy_routes_still_work) {
-  EXPECT_EQ(say(Method::kPost, "/cache", R"({"key":"a","value":"1","ttl":"30s"})").body,
-            "{\"version\":1}\n");
-  EXPECT_EQ(say(Method::kGet, "/cache/a").body, "1");
-  EXPECT_EQ(say(Method::kPost, "/cache", R"({"value":"1"})").status, 400);
-}
-
 }  // namespace
 }  // namespace quorate::http

@@ -56,39 +56,6 @@ Status acquire_one(LockRouteContext& context, const Request& request, const Resp
   return run_verb(context, acquire, request, responder);
 }
 
-// ---- POST /lock and /unlock, for clients of older lock services ---------------------------------
-
-constexpr verb::Rule kTimeoutOld = {.default_value = 10'000};
-
-Status legacy_lock(LockRouteContext& context, const Request& request, const Responder& responder) {
-  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
-  verb::RequestFieldReader input(source);
-  lock::Acquire acquire;
-  Item::Input item;
-  input("domain", acquire.owner.domain, lock::kDomain);
-  input("resource", item.name, lock::kLockName);
-  input("client_id", acquire.owner.owner, lock::kOwner);
-  input("mode", item.mode);
-  input("timeout", acquire.wait, kTimeoutOld);
-  input("lease", acquire.lease, lock::kLeaseIfMade);
-  RETURN_IF_ERROR(source.finish());
-  acquire.items = {item.value()};
-  return run_verb(context, acquire, request, responder);
-}
-
-Status legacy_unlock(LockRouteContext& context, const Request& request,
-                     const Responder& responder) {
-  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
-  verb::RequestFieldReader input(source);
-  lock::Release release;
-  input("domain", release.owner.domain, lock::kDomain);
-  input("resource", release.name, lock::kLockName);
-  input("client_id", release.owner.owner, lock::kOwner);
-  input("token", release.token, lock::Release::kToken);
-  RETURN_IF_ERROR(source.finish());
-  return run_verb(context, release, request, responder);
-}
-
 Status watch(LockRouteContext& context, const Request& request, const Responder& responder) {
   return context.watches->watch(request, responder);
 }
@@ -101,7 +68,6 @@ constexpr ParameterDoc kDomain = {"domain", ParameterLocation::kQuery, "integer"
                                   lock::kDomain.text};
 
 constexpr ParameterDoc kLockParameters[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
-constexpr ParameterDoc kLegacyLockParameters[] = {kDomain, kKeyParameter, kTimeoutParameter};
 constexpr ParameterDoc kLockWatchParameters[] = {
     {"name", ParameterLocation::kQuery, "string",
      "Watches one lock, with its holders and waiters."},
@@ -139,20 +105,6 @@ constexpr RouteDefinition<LockRouteContext> kRows[] = {
           R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
           R"("owner":"worker-7","token":17})"}),
      watch},
-    {as_blocking(
-         {Method::kPost, "/lock", lock::State::kName.text,
-          "Compatibility route: acquire the lock `resource` for the owner `client_id`, waiting "
-          "up to `timeout` (default: 10s). The default lease is 30s. mode is exclusive "
-          "(default) or shared.",
-          kLegacyLockParameters, BodyKind::kJson,
-          R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
-          RouteAccess::kKnown, R"({"lease":"30s"})"}),
-     legacy_lock},
-    {{Method::kPost, "/unlock", lock::State::kName.text,
-      "Compatibility route: release a lock that was taken with /lock.", kLegacyLockParameters,
-      BodyKind::kJson, R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})",
-      RouteAccess::kKnown, R"({"token":17})"},
-     legacy_unlock},
 };
 
 }  // namespace

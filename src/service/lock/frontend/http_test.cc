@@ -200,23 +200,6 @@ TEST_F(LocksOverHttp, a_wait_can_be_cancelled_and_a_lock_force_released) {
   EXPECT_EQ(say(Method::kGet, "/v1/locks/x").status, 404);
 }
 
-TEST_F(LocksOverHttp, the_legacy_routes_still_work) {
-  EXPECT_TRUE(has(post("/lock", R"({"resource":"r","client_id":"c1","mode":"SHARED"})"),
-                  R"("granted":true,"token":1)"));
-  EXPECT_EQ(
-      post("/lock", R"({"resource":"r","client_id":"c2","mode":"exclusive","timeout":0})").status,
-      412);
-  EXPECT_EQ(post("/lock", R"({"resource":"r","client_id":"c2","timeout":0.0})").status, 412);
-  EXPECT_EQ(post("/lock", R"({"resource":"r","client_id":"c2","timeout":-0.5})").status, 400);
-  EXPECT_EQ(post("/lock", R"({"resource":"r","client_id":"c2","timeout":1e300})").status, 400);
-  const auto waiting =
-      begin_post("/lock", R"({"resource":"r","client_id":"c2","mode":"exclusive","timeout":5})");
-  EXPECT_EQ(post("/unlock", R"({"resource":"r","client_id":"c1"})").body, "{\"left\":0}\n");
-  api_.poll({});
-  EXPECT_TRUE(has(waiting->answer, R"("granted":true)"));
-  EXPECT_EQ(post("/unlock", R"({"resource":"r","client_id":"c1"})").status, 404);
-}
-
 TEST_F(LocksOverHttp, lock_domains_are_isolated) {
   EXPECT_EQ(post("/v1/locks/x/acquire?domain=3", R"({"owner":"a"})").status, 200);
   EXPECT_EQ(post("/v1/locks/x/acquire", R"({"owner":"b"})").status, 200);
@@ -252,12 +235,10 @@ TEST_F(LocksOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
       {"/v1/locks/x/acquire", R"({"owner":"a","wait":"2d"})", "'wait' must be at most 1d"},
       {"/v1/locks/x/acquire?wait=1", R"({"owner":"a"})", "unknown query parameter 'wait'"},
       {"/v1/locks/x/release", R"({"owner":"a","token":0})", "the token must not be 0"},
-      {"/unlock", R"({"resource":"x","client_id":"a","token":0})", "the token must not be 0"},
       {"/v1/locks:acquire", R"({"owner":"a"})", "'locks' must not be empty"},
       {"/v1/locks:acquire", R"({"owner":"a","locks":["x"]})", "must be an object"},
       {"/v1/locks:acquire", R"({"owner":"a","locks":[]})", "'locks' must not be empty"},
       {"/v1/locks:acquire", R"({"owner":"a","locks":[{"name":"x"},{"name":"x"}]})", "twice"},
-      {"/lock", R"({"client_id":"a"})", "'locks[0].name' must not be empty"},
   };
   for (const auto& row : rows) {
     const Response response = post(row.target, row.body);

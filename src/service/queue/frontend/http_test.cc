@@ -153,17 +153,6 @@ TEST_F(QueuesOverHttp, a_queue_is_made_changed_listed_and_removed) {
   EXPECT_EQ(get("/q").status, 404);
 }
 
-TEST_F(QueuesOverHttp, the_legacy_consume_route_needs_no_acknowledgement) {
-  EXPECT_EQ(say(Method::kPost, "/queue/produce/jobs", "x").status, 200);
-  say(Method::kHead, "/queue/consume/jobs");
-  EXPECT_EQ(say(Method::kGet, "/queue/consume/jobs").body,
-            R"({"message":{"id":1,"body":"x","priority":0,"deliveries":1,)"
-            R"("produced_at_ms":1000}})"
-            "\n");
-  EXPECT_EQ(say(Method::kGet, "/queue/consume/jobs").body, "{\"message\":null}\n");
-  EXPECT_TRUE(has(get("/jobs"), R"("waiting":0,"delayed":0,"in_flight":0)"));
-}
-
 TEST_F(QueuesOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
   const struct {
     Response response;

@@ -1,18 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/task/frontend/protocols.h"
 
-#include <boost/json/array.hpp>
-#include <boost/json/serialize.hpp>
-
-#include <algorithm>
-#include <charconv>
-#include <deque>
 #include <memory>
 #include <string>
 #include <utility>
-#include <vector>
 
-#include "base/hash.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "http/arguments.h"
@@ -206,227 +198,8 @@ Status follow_run(const RunStreamDependencies& dependencies, const Request& requ
   return Status::success();
 }
 
-namespace json = boost::json;
-namespace task = service::task;
-using state::AnswerOrigin;
-
 namespace {
 
-// ---- paths of older coordinators ----------------------------------------------------------------
-//
-// Clients written for older test coordinators send fields that Quorate does not interpret. A task
-// keeps them in its payload, and a worker as attributes. All tasks of these clients go into
-// task::kRollingRun, in the default pool.
-constexpr Duration kLegacyLeaseDuration = Duration::seconds(60);
-
-struct TaskDoneRequest {
-  std::string_view id = {};
-  bool success = true;
-  static void fields(auto& self, auto& io) {
-    io("id", self.id);
-    io("success", self.success);
-  }
-};
-
-// Returns a callback that responds with {"id": ..., "success": true} or with the error. Clients of
-// the compatibility routes expect no other fields, so the result of the call is discarded.
-auto success_responder(const RunStreamDependencies& dependencies, const Responder& responder,
-                       std::string id) {
-  return [responder, &clock = dependencies.clock, id = std::move(id)](const auto& answer,
-                                                                      const AnswerOrigin& origin) {
-    const TaskDoneRequest done{id};
-    if (answer.ok()) {
-      send_answer(verb::AnyAnswerRef(done), origin, clock.wall(), responder);
-    } else {
-      send_answer(answer.status(), origin, clock.wall(), responder);
-    }
-  };
-}
-
-Result<std::string> read_id(const json::object& body, std::string_view name) {
-  const Result<std::optional<std::string>> id = text_field(body, name);
-  RETURN_IF_ERROR(id);
-  if (!id->has_value() || (*id)->empty()) {
-    return invalid_argument_error("'" + std::string(name) + "' must be a string");
-  }
-  return **id;
-}
-
-Result<std::vector<std::string_view>> read_capabilities(const json::object& object) {
-  std::vector<std::string_view> labels;
-  const json::value* const list = object.if_contains("capabilities");
-  if (list == nullptr) {
-    return labels;
-  }
-  if (!list->is_array() || !std::ranges::all_of(list->get_array(), &json::value::is_string)) {
-    return invalid_argument_error(R"('capabilities' must be a list of strings, such as ["cuda"])");
-  }
-  for (const json::value& item : list->get_array()) {
-    labels.emplace_back(item.get_string().data(), item.get_string().size());
-  }
-  return labels;
-}
-
-// Any other requirement is refused, because the task could run on a worker that does not meet it.
-Result<std::vector<std::string_view>> read_requirements(const json::object& body) {
-  const json::value* const requirements = body.if_contains("worker_requirements");
-  if (requirements == nullptr) {
-    return std::vector<std::string_view>();
-  }
-  if (!requirements->is_object()) {
-    return invalid_argument_error("'worker_requirements' must be an object");
-  }
-  RETURN_IF_ERROR(check_fields(requirements->get_object(), {"capabilities"}));
-  return read_capabilities(requirements->get_object());
-}
-
-// Returns the fields of a worker that have no meaning to the cluster. A value that is not a string
-// becomes its JSON text, which `arena` owns.
-std::vector<task::WorkerAttribute> attributes_of(const json::object& body,
-                                                 DecodedBytesArena& arena) {
-  std::vector<task::WorkerAttribute> attributes;
-  for (const auto& field : body) {
-    const std::string_view name(field.key().data(), field.key().size());
-    if (name == "worker_id" || name == "status" || name == "capabilities") {
-      continue;
-    }
-    if (const json::string* const text = field.value().if_string()) {
-      attributes.push_back({name, {text->data(), text->size()}});
-    } else if (const double* const number = field.value().if_double()) {
-      char digits[32];  // json::serialize() would write 80.5 as 8.05E1
-      char* const end = std::to_chars(digits, std::end(digits), *number).ptr;
-      attributes.push_back({name, arena.emplace_back(digits, end)});
-    } else {
-      attributes.push_back({name, arena.emplace_back(json::serialize(field.value()))});
-    }
-  }
-  return attributes;
-}
-
-Status register_worker(const RunStreamDependencies& dependencies, const Request& request,
-                       const Responder& responder) {
-  FirstError errors;
-  const CallOptions options = errors(read_call_options(request));
-  const json::object body = errors(parse_object(request.body));
-  const std::string id = errors(read_id(body, "worker_id"));
-  const std::string status = errors(text_field(body, "status")).value_or("");
-  DecodedBytesArena arena;
-  const task::Register command = {.worker = id,
-                                  .labels = errors(read_capabilities(body)),
-                                  .lease = kLegacyLeaseDuration,
-                                  .status = status,
-                                  .attributes = attributes_of(body, arena)};
-  RETURN_IF_ERROR(errors.status());
-  dependencies.api.call(command,
-                        {.timeout = options.timeout, .caller = options.caller, .key = options.key},
-                        success_responder(dependencies, responder, id));
-  return Status::success();
-}
-
-Status update_worker(const RunStreamDependencies& dependencies, const Request& request,
-                     const Responder& responder) {
-  FirstError errors;
-  const CallOptions options = errors(read_call_options(request));
-  const json::object body = errors(parse_object(request.body));
-  const std::string id = errors(read_id(body, "worker_id"));
-  const std::optional<std::string> status = errors(text_field(body, "status"));
-  RETURN_IF_ERROR(errors.status());
-  if (body.contains("capabilities")) {
-    return invalid_argument_error(
-        "a status update cannot change 'capabilities': register the worker again");
-  }
-  DecodedBytesArena arena;
-  dependencies.api.call(
-      task::UpdateStatus{.worker = id, .status = status, .attributes = attributes_of(body, arena)},
-      {.timeout = options.timeout, .caller = options.caller, .key = options.key},
-      success_responder(dependencies, responder, id));
-  return Status::success();
-}
-
-Status submit_task(const RunStreamDependencies& dependencies, const Request& request,
-                   const Responder& responder) {
-  FirstError errors;
-  const CallOptions options = errors(read_call_options(request));
-  const json::object body = errors(parse_object(request.body));
-  const std::string id = errors(read_id(body, "task_id"));
-  const std::vector<std::string_view> labels = errors(read_requirements(body));
-  RETURN_IF_ERROR(errors.status());
-  dependencies.api.call(
-      task::Submit{.run = task::kRollingRun,
-                   .tasks = {{.name = id, .payload = request.body, .labels = labels}},
-                   .is_rolling = true},
-      {.timeout = options.timeout, .caller = options.caller, .key = options.key},
-      success_responder(dependencies, responder, id));
-  return Status::success();
-}
-
-Status query_results(const RunStreamDependencies& dependencies, const Request& request,
-                     const task::ListResults& query, verb::DoneOf<task::ListResults> done) {
-  FirstError errors;
-  const CallOptions options = errors(read_call_options(request));
-  const state::ReadMode mode = errors(parse_read_mode(request));
-  RETURN_IF_ERROR(errors.status());
-  dependencies.api.call(query, {.timeout = options.timeout, .caller = options.caller, .mode = mode},
-                        std::move(done));
-  return Status::success();
-}
-
-Status list_tasks(const RunStreamDependencies& dependencies, const Request& request,
-                  const Responder& responder) {
-  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
-  verb::RequestFieldReader input(source);
-  task::ListResults query = {.run = task::kRollingRun};
-  task::ListResults::fields(query, input);
-  RETURN_IF_ERROR(source.finish());
-  return query_results(dependencies, request, query,
-                       [responder, &clock = dependencies.clock](const Result<task::TaskPage>& page,
-                                                                const AnswerOrigin& origin) {
-                         if (!page.ok() && page.status().code() != Code::kNotFound) {
-                           return fail_with_origin(responder, page.status(), origin);
-                         }
-                         const task::TaskPage empty;  // the first task creates the run
-                         send_answer(verb::AnyAnswerRef(page.ok() ? *page : empty), origin,
-                                     clock.wall(), responder);
-                       });
-}
-
-Status get_task(const RunStreamDependencies& dependencies, const Request& request,
-                const Responder& responder) {
-  const task::ListResults query = {.run = task::kRollingRun,
-                                   .details = true,
-                                   .payloads = true,
-                                   .name = request.path_parameter("id")};
-  if (query.name.empty()) {
-    return invalid_argument_error("the id of the task must not be empty");
-  }
-  return query_results(dependencies, request, query,
-                       [responder, &clock = dependencies.clock](const Result<task::TaskPage>& page,
-                                                                const AnswerOrigin& origin) {
-                         if (!page.ok()) {
-                           return fail_with_origin(responder, page.status(), origin);
-                         }
-                         send_answer(verb::AnyAnswerRef(page->tasks.front()), origin, clock.wall(),
-                                     responder);
-                       });
-}
-
-// ---- the route table ----------------------------------------------------------------------------
-
-constexpr ParameterDoc kLegacyParameters[] = {kTimeoutParameter};
-constexpr ParameterDoc kListTasks[] = {
-    {"which", ParameterLocation::kQuery, "string", task::ListResults::kWhich.text},
-    {"after", ParameterLocation::kQuery, "integer", task::kAfterTask.text},
-    {"limit", ParameterLocation::kQuery, "integer", task::kLimitOfPage.text},
-    {"details", ParameterLocation::kQuery, "boolean", task::ListResults::kDetails.text},
-    {"payloads", ParameterLocation::kQuery, "boolean", task::ListResults::kPayloads.text},
-    kConsistencyParameter,
-    kBoundParameter,
-    kTimeoutParameter};
-constexpr ParameterDoc kGetTask[] = {
-    {"id", ParameterLocation::kPath, "string", "The task_id with which the task was submitted."},
-    kConsistencyParameter,
-    kBoundParameter,
-    kTimeoutParameter};
 constexpr ParameterDoc kFollow[] = {
     {"run", ParameterLocation::kPath, "string", "Name of the run, which the client chooses."},
     {"pool", ParameterLocation::kQuery, "string", "Name of the worker pool (default: 'default')."},
@@ -440,7 +213,6 @@ constexpr ParameterDoc kFollow[] = {
      "Accept header asks for events."}};
 
 constexpr std::string_view kGroup = "Runs and workers";
-constexpr std::string_view kSuccessExample = R"({"id":"worker-1","success":true})";
 
 constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
     {as_streaming(
@@ -449,26 +221,6 @@ constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
           "of the run.",
           kFollow, BodyKind::kNone, "", R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
-    {{Method::kPost, "/api/workers/register", kGroup, "Compatibility route: register a worker.",
-      kLegacyParameters, BodyKind::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})",
-      kSuccessExample},
-     register_worker},
-    {{Method::kPost, "/api/workers/status", kGroup,
-      "Compatibility route: store a worker's status, and renew its lease.", kLegacyParameters,
-      BodyKind::kRaw, R"({"worker_id":"worker-1","status":"running"})", kSuccessExample},
-     update_worker},
-    {{Method::kPost, "/api/tasks/submit", kGroup,
-      "Compatibility route: add a task to the run \"tasks\".", kLegacyParameters, BodyKind::kRaw,
-      R"({"task_id":"task-1","type":"benchmark"})", kSuccessExample},
-     submit_task},
-    {{Method::kGet, "/api/tasks", kGroup,
-      "Compatibility route: list the tasks of the run \"tasks\".", kListTasks, BodyKind::kNone, "",
-      R"({"tasks":[{"task":1,"name":"task-1","state":"waiting"}],"more":false})"},
-     list_tasks},
-    {{Method::kGet, "/api/tasks/{id...}", kGroup,
-      "Compatibility route: show one task, with its result and the submitted body.", kGetTask,
-      BodyKind::kNone, "", R"({"task":1,"name":"task-1","state":"waiting"})"},
-     get_task},
 };
 
 }  // namespace

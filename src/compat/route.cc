@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "compat/route.h"
+
+namespace quorate::compat {
+namespace {
+
+class AmendedExchange final : public http::Exchange {
+ public:
+  AmendedExchange(http::Responder responder, Amend amend)
+      : responder_(std::move(responder)), amend_(std::move(amend)) {}
+
+  [[nodiscard]] const http::Request& request() const override { return responder_.request(); }
+  void send(http::Response response) override {
+    std::string fields;
+    JsonWriter json(fields);
+    amend_(response, json);
+    if (!fields.empty()) {
+      response.body.insert(response.body.rfind('}'), "," + fields);
+    }
+    responder_.send(std::move(response));
+  }
+  void on_disconnect(UniqueFunction<void()> callback) override {
+    responder_.on_disconnect(std::move(callback));
+  }
+  [[nodiscard]] std::shared_ptr<http::BodyStream> stream(http::Response response,
+                                                         UniqueFunction<void()> callback) override {
+    return responder_.stream(std::move(response), std::move(callback));
+  }
+
+ private:
+  const http::Responder responder_;
+  Amend amend_;
+};
+
+}  // namespace
+
+void send_json(const http::Responder& responder, std::string_view text) {
+  responder.send({.body = std::string(text) + '\n'});
+}
+
+http::Responder with_added_fields(http::Responder responder, Amend amend) {
+  return http::Responder(std::make_shared<AmendedExchange>(std::move(responder), std::move(amend)));
+}
+
+RaftStatus raft_status(http::Admin& admin) {
+  RaftStatus status{admin.status(), {}};
+  for (const http::GroupStatus& group : status.cluster.groups) {
+    if (group.id.none()) {
+      status.group = group;
+    }
+  }
+  if (status.group.role != "leader" && status.group.role != "candidate") {
+    status.group.role = "follower";
+  }
+  return status;
+}
+
+}  // namespace quorate::compat

@@ -1,0 +1,533 @@
+// SPDX-License-Identifier: Apache-2.0
+// The routes of system D, a test coordinator. Its tasks go into task::kRollingRun of the default
+// pool, with the whole request as their payload. A worker keeps unknown fields as attributes.
+#include <algorithm>
+#include <charconv>
+#include <cmath>
+#include <cstdio>
+#include <random>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "compat/route.h"
+
+namespace quorate::compat {
+namespace d {
+namespace {
+
+namespace json = boost::json;
+
+constexpr Duration kWorkerLease = Duration::seconds(60);
+constexpr double kBytesPerGigabyte = 1 << 30;
+// A number such as cuda_compute becomes a resource with this suffix, in thousandths.
+constexpr std::string_view kMilliSuffix = "_milli";
+constexpr double kNumberMax = 1e6;
+
+// What a worker has, or what a task needs. Its views point into the request and into `names`.
+struct Resources {
+  // A worker's number is rounded down, and a task's up, so that no match is due to rounding.
+  void add(std::string_view name, double value, bool is_need) {
+    constexpr double kTolerance = 1e-6;  // 8.6 * 1000 is not exactly 8600
+    const double scaled = value * (name == "memory_gb" ? kBytesPerGigabyte : 1e3);
+    const auto amount = static_cast<uint64_t>(
+        std::max(is_need ? std::ceil(scaled - kTolerance) : std::floor(scaled + kTolerance), 0.0));
+    if (name == "memory_gb") {
+      memory = std::max(memory, amount);
+    } else if (amount > 0) {
+      slots.push_back({names.emplace_back(name).append(kMilliSuffix), amount});
+    }
+  }
+  Status add_labels(const json::value& list, std::string_view field) {
+    const Result<std::vector<std::string_view>> strings = strings_of(&list, field);
+    RETURN_IF_ERROR(strings);
+    labels.insert(labels.end(), strings->begin(), strings->end());
+    return Status::success();
+  }
+
+  std::vector<std::string_view> labels;
+  uint64_t memory = 0;
+  std::vector<task::ResourceAmount> slots;
+  http::DecodedBytesArena names;
+};
+
+// D's workers send some numbers as strings.
+std::optional<double> number_of(const json::value* value) {
+  double number = 0;
+  if (value != nullptr && value->is_number()) {
+    number = value->to_number<double>();
+  } else if (value == nullptr || !value->is_string() ||
+             std::from_chars(value->get_string().begin(), value->get_string().end(), number).ptr !=
+                 value->get_string().end()) {
+    return std::nullopt;
+  }
+  return std::isfinite(number) ? std::optional(number) : std::nullopt;
+}
+
+// ---- workers ------------------------------------------------------------------------------------
+
+Status read_capabilities(const json::value& capabilities, Resources& resources) {
+  if (!capabilities.is_object()) {
+    return resources.add_labels(capabilities, "capabilities");
+  }
+  for (const auto& [key, value] : capabilities.get_object()) {
+    std::string_view name = key;
+    const json::value* number = &value;
+    if (name == "hardware") {
+      RETURN_IF_ERROR(resources.add_labels(value, name));
+    } else if (name == "memory" && value.is_object()) {
+      name = "memory_gb";
+      number = value.get_object().if_contains("total_gb");
+    } else if (name == "gpu" && value.is_object() &&
+               !capabilities.get_object().contains("cuda_compute")) {
+      name = "cuda_compute";
+      number = value.get_object().if_contains(name);
+    }
+    resources.add(name, std::min(number_of(number).value_or(0), kNumberMax), false);
+  }
+  return Status::success();
+}
+
+// A string is stored without its quotes, and any other value as JSON.
+std::vector<task::WorkerAttribute> attributes_of(const JsonBody& body) {
+  std::vector<task::WorkerAttribute> attributes;
+  for (const auto& [key, value] : body.fields()) {
+    const std::string_view name = key;
+    if (name != "worker_id" && name != "status" && !(name == "capabilities" && value.is_array())) {
+      attributes.push_back(
+          {name, value.is_string() ? std::string_view(value.get_string()) : *body.raw(name)});
+    }
+  }
+  return attributes;
+}
+
+auto respond_with_id(const Call& call, std::string_view field, std::string_view id) {
+  return call.respond_with([field, id = json_name(id)](const auto&, JsonWriter& json) {
+    json.field("success", true).field(field, id).field("id", id);
+  });
+}
+
+Status register_worker(const Call& call) {
+  http::FirstError errors;
+  const JsonBody body = errors(JsonBody::parse(call.request().body));
+  const std::string_view id = errors(body.name("worker_id"));
+  const std::string status = errors(http::text_field(body.fields(), "status")).value_or("");
+  RETURN_IF_ERROR(errors.status());
+  Resources resources;
+  resources.memory = 1;  // zero would mean that any task fits
+  if (const json::value* const capabilities = body.fields().if_contains("capabilities")) {
+    RETURN_IF_ERROR(read_capabilities(*capabilities, resources));
+  }
+  call.backend.tasks.call(task::Register{.worker = id,
+                                         .memory = resources.memory,
+                                         .slots = resources.slots,
+                                         .labels = resources.labels,
+                                         .lease = kWorkerLease,
+                                         .status = status,
+                                         .attributes = attributes_of(body)},
+                          call.options(), respond_with_id(call, "worker_id", id));
+  return Status::success();
+}
+
+Status update_worker(const Call& call) {
+  http::FirstError errors;
+  const JsonBody body = errors(JsonBody::parse(call.request().body));
+  const std::string_view id = errors(body.name("worker_id"));
+  const std::optional<std::string> status = errors(http::text_field(body.fields(), "status"));
+  RETURN_IF_ERROR(errors.status());
+  if (body.fields().contains("capabilities")) {
+    return http::invalid_argument_error(
+        "a status update cannot change 'capabilities': register the worker again");
+  }
+  call.backend.tasks.call(
+      task::UpdateStatus{.worker = id, .status = status, .attributes = attributes_of(body)},
+      call.options(), respond_with_id(call, "worker_id", id));
+  return Status::success();
+}
+
+void write_labels(std::string_view field, const task::WorkerView& worker, JsonWriter& json) {
+  json.key(field).begin_array();
+  for (const std::string_view label : worker.labels) {
+    json.text(json_name(label));
+  }
+  json.end_array();
+}
+
+void write_worker(const task::WorkerView& worker, JsonWriter& json) {
+  const std::string_view activity = worker.running > 0 ? "running" : "idle";
+  json.begin_object().field("worker_id", json_name(worker.name));
+  json.field("status", json_name(worker.status.empty() ? activity : worker.status));
+  const auto has = [&](std::string_view name) {
+    return std::ranges::count(worker.attributes, name, &task::WorkerAttribute::name) > 0;
+  };
+  for (const auto& [name, value] : worker.attributes) {
+    if (name != "worker_id" && name != "status" && name != "capabilities_summary") {
+      write_value(name, value, json);
+    }
+    if (name == "host" && !has("hostname")) {
+      json.field("hostname", json_name(value));
+    }
+  }
+  if (!has("capabilities")) {
+    write_labels("capabilities", worker, json);
+  }
+  write_labels("hardware", worker, json.key("capabilities_summary").begin_object());
+  if (worker.memory > 1) {
+    write_fraction("memory_gb", static_cast<double>(worker.memory) / kBytesPerGigabyte, json);
+  }
+  json.end_object().end_object();
+}
+
+constexpr task::ListWorkers kAllWorkers{.pool = verb::kDefaultPool, .limit = limits::kScanItemsMax};
+
+// D's server returns a field for each worker, but its monitor reads the list.
+Status list_workers(const Call& call) {
+  const auto write = [](const task::WorkerPage& page, JsonWriter& json) {
+    json.key("workers").begin_array();
+    for (const task::WorkerView& worker : page.workers) {
+      write_worker(worker, json);
+    }
+    json.end_array();
+    for (const task::WorkerView& worker : page.workers) {
+      if (worker.name != "workers" && worker.name != "more") {
+        write_worker(worker, json.key(json_name(worker.name)));
+      }
+    }
+    if (page.more) {
+      json.field("more", true);
+    }
+  };
+  call.backend.tasks.call(kAllWorkers, call.options(), call.respond_with(write));
+  return Status::success();
+}
+
+// ---- tasks --------------------------------------------------------------------------------------
+
+// Any other requirement is refused, because the task could run on a worker that does not meet it.
+Status read_requirements(const JsonBody& body, std::string_view field, Resources& resources) {
+  const json::value* const requirements = body.fields().if_contains(field);
+  if (requirements == nullptr) {
+    return Status::success();
+  }
+  if (!requirements->is_object()) {
+    return http::invalid_argument_error("'" + std::string(field) + "' must be an object");
+  }
+  for (const auto& [key, value] : requirements->get_object()) {
+    const std::string_view name = key;
+    if (name == "hardware" || name == "capabilities") {
+      RETURN_IF_ERROR(resources.add_labels(value, name));
+    } else if (name.starts_with("min_") && number_of(&value).value_or(HUGE_VAL) <= kNumberMax) {
+      resources.add(name.substr(4), *number_of(&value), true);
+    } else {
+      return http::invalid_argument_error(
+          "cannot match the requirement '" + std::string(name) +
+          "': use 'hardware', 'capabilities', or a number up to a million such as 'min_memory_gb'");
+    }
+  }
+  return Status::success();
+}
+
+// A retry with an idempotency key must get the same id.
+std::string new_task_id(const http::Request& request) {
+  std::string seed(request.header("Idempotency-Key").value_or(""));
+  if (seed.empty()) {
+    std::random_device random;
+    for (int part = 0; part < 4; ++part) {
+      seed += std::to_string(random());
+    }
+  }
+  seed += request.caller == nullptr ? "" : "\n" + request.caller->name();
+  char text[33];
+  (void)std::snprintf(text, sizeof(text), "%016llx%016llx",
+                      static_cast<unsigned long long>(hash64(seed)),
+                      static_cast<unsigned long long>(hash64(seed + "\n")));
+  return text;
+}
+
+Status submit_task(const Call& call) {
+  http::FirstError errors;
+  const JsonBody body = errors(JsonBody::parse(call.request().body));
+  const std::string id = body.fields().contains("task_id")
+                             ? std::string(errors(body.name("task_id")))
+                             : new_task_id(call.request());
+  // D's tools default to 1. Until an upgrade from 0.1.0 is finalized, tasks run in their order.
+  uint64_t priority = errors(http::number_field(body.fields(), "priority")).value_or(1);
+  if (call.backend.kv.proposer().active_level() < task::kTaskPriorityLevel) {
+    priority = 0;
+  }
+  RETURN_IF_ERROR(errors.status());
+  if (body.fields().empty()) {
+    return http::invalid_argument_error("the body must describe a task");
+  }
+  Resources needs;
+  RETURN_IF_ERROR(read_requirements(body, "requirements", needs));
+  RETURN_IF_ERROR(read_requirements(body, "worker_requirements", needs));
+  call.backend.tasks.call(task::Submit{.run = task::kRollingRun,
+                                       .tasks = {{.name = id,
+                                                  .payload = call.request().body,
+                                                  .memory = needs.memory,
+                                                  .slots = needs.slots,
+                                                  .labels = needs.labels,
+                                                  .priority = priority}},
+                                       .is_rolling = true},
+                          call.options(), respond_with_id(call, "task_id", id));
+  return Status::success();
+}
+
+std::string_view status_of(const task::TaskView& task) {
+  if (task.state != task::TaskState::kEnded) {
+    return task.state == task::TaskState::kRunning ? "running" : "pending";
+  }
+  if (task.result.verdict == task::Verdict::kCancelled) {
+    return "cancelled";
+  }
+  return is_success(task.result.verdict) ? "completed" : "failed";
+}
+
+// Writes the state of a task, and then the fields with which it was submitted.
+void write_task(const task::TaskView& task, JsonWriter& json) {
+  constexpr std::string_view kOwnFields[] = {"task_id", "status", "worker_id", "started",
+                                             "result",  "error",  "why"};
+  json.field("task_id", json_name(task.name)).field("status", status_of(task));
+  if (!task.worker.empty()) {
+    json.field("worker_id", json_name(task.worker)).field("started", iso_time(task.started_at));
+  }
+  if (!task.result.value.empty()) {
+    write_value("result", task.result.value, json);
+  }
+  for (const auto& [name, text] : {std::pair("error", task.result.message),
+                                   std::pair("why", std::string_view(task.why.text))}) {
+    if (!text.empty()) {
+      http::write_bytes(name, text, json);
+    }
+  }
+  if (const Result<JsonBody> body = JsonBody::parse(task.payload); body.ok()) {
+    for (const auto& field : body->fields()) {
+      if (std::ranges::count(kOwnFields, std::string_view(field.key())) == 0) {
+        json.key(field.key()).raw(*body->raw(field.key()));
+      }
+    }
+  }
+}
+
+// One GET /api/tasks. It reads pages until it has enough tasks, because a page of a large run may
+// have no match.
+struct TaskListing {
+  void read_page(const std::shared_ptr<TaskListing>& self) {
+    call.backend.tasks.call(query, options, [self](const auto& page, const AnswerOrigin& origin) {
+      if (!page.ok() && page.status().code() != Code::kNotFound) {
+        return self->call.fail(page.status(), origin);
+      }
+      // The first task creates the run.
+      if (self->add(page.ok() ? *page : task::TaskPage())) {
+        self->options.caller = self->call.options().caller;
+        self->read_page(self);
+      }
+    });
+  }
+  // Returns true if another page is needed, and otherwise responds.
+  bool add(const task::TaskPage& page) {
+    bool has_more = page.more;
+    for (const task::TaskView& task : page.tasks) {
+      if (tasks_left == 0) {
+        has_more = true;
+        break;
+      }
+      query.after = task.task.value();
+      if (status == "all" || status == status_of(task)) {
+        write_task(task, json.begin_object());
+        json.end_object();
+        --tasks_left;
+      }
+    }
+    if (page.more && tasks_left > 0) {
+      query.after = page.next;
+      if (body.size() < limits::kScanBytesMax && --pages_left > 0) {
+        return true;
+      }
+    }
+    json.end_array().field("more", has_more).field("next", query.after).end_object();
+    send_json(call.responder, body);
+    return false;
+  }
+
+  Call call;
+  verb::CallOptions options;
+  std::string status;
+  task::ListResults query;
+  uint64_t tasks_left;
+  int pages_left = 100;  // a local replica answers at once, so this also limits the recursion
+  std::string body = {};
+  JsonWriter json{body};
+};
+
+Result<verb::CallOptions> read_query_options(const Call& call) {
+  const Result<state::ReadMode> mode = http::parse_read_mode(call.request());
+  RETURN_IF_ERROR(mode);
+  verb::CallOptions options = call.options();
+  options.mode = *mode;
+  return options;
+}
+
+Status list_tasks(const Call& call) {
+  using Filter = task::ListResults::StateFilter;
+  constexpr std::pair<std::string_view, Filter> kFilters[] = {
+      {"all", Filter::kAll},         {"pending", Filter::kWaiting}, {"running", Filter::kRunning},
+      {"completed", Filter::kEnded}, {"failed", Filter::kFailed},   {"cancelled", Filter::kEnded}};
+  const std::string_view status = call.request().query_value("status").value_or("all");
+  const auto* const filter = std::ranges::find(kFilters, status, [](auto& it) { return it.first; });
+  if (filter == std::end(kFilters)) {
+    return http::invalid_argument_error(
+        "'status' must be all, pending, running, completed, failed or cancelled");
+  }
+  http::FirstError errors;
+  const auto number = [&](std::string_view name) {
+    return errors(http::parse_number(call.request().query_value(name).value_or("0"), name));
+  };
+  const task::ListResults query{.run = task::kRollingRun,
+                                .which = filter->second,
+                                .after = number("after"),
+                                .limit = task::page_size_for(number("limit")),
+                                .payloads = true};
+  const verb::CallOptions options = errors(read_query_options(call));
+  RETURN_IF_ERROR(errors.status());
+  const auto listing =
+      std::make_shared<TaskListing>(call, options, std::string(status), query, query.limit);
+  listing->json.begin_object().key("tasks").begin_array();
+  listing->read_page(listing);
+  return Status::success();
+}
+
+Status get_task(const Call& call) {
+  const Result<verb::CallOptions> options = read_query_options(call);
+  RETURN_IF_ERROR(options);
+  if (call.path("id").empty()) {
+    return http::invalid_argument_error("the id of the task must not be empty");
+  }
+  call.backend.tasks.call(
+      task::ListResults{
+          .run = task::kRollingRun, .details = true, .payloads = true, .name = call.path("id")},
+      *options, call.respond_with([](const task::TaskPage& page, JsonWriter& json) {
+        write_task(page.tasks.front(), json);
+      }));
+  return Status::success();
+}
+
+Status cancel_task(const Call& call) {
+  // Without a name, the command would cancel the whole run.
+  if (call.path("id").empty()) {
+    return http::invalid_argument_error("the id of the task must not be empty");
+  }
+  const auto respond = respond_with_id(call, "task_id", call.path("id"));
+  call.backend.tasks.call(
+      task::Cancel{.run = task::kRollingRun, .name = call.path("id")}, call.options(),
+      [call, respond](const Result<task::CancelResult>& cancelled, const AnswerOrigin& origin) {
+        if (cancelled.ok() && cancelled->count == 0) {
+          return call.fail(Status(Code::kPreconditionFailed, "the task has already ended"), origin);
+        }
+        respond(cancelled, origin);
+      });
+  return Status::success();
+}
+
+// ---- the coordinator ----------------------------------------------------------------------------
+
+void write_worker_totals(const Result<task::WorkerPage>& page, JsonWriter& json) {
+  if (page.ok() && !page->more) {
+    const auto idle = static_cast<size_t>(
+        std::ranges::count(page->workers, uint64_t{0}, &task::WorkerView::running));
+    json.key("workers").begin_object().field("total", page->workers.size());
+    json.field("active", page->workers.size() - idle).field("idle", idle).end_object();
+  }
+}
+
+void write_task_totals(const Result<task::RunView>& run, JsonWriter& json) {
+  if (run.ok() || run.status().code() == Code::kNotFound) {
+    const task::TaskCounts counts = run.ok() ? run->counts : task::TaskCounts();
+    json.key("tasks").begin_object().field("total", counts.unfinished() + counts.ended());
+    json.field("pending", counts.blocked + counts.waiting).field("running", counts.running);
+    json.field("completed", counts.passed + counts.skipped).field("cancelled", counts.cancelled);
+    json.field("failed", counts.failed + counts.lost + counts.not_run).end_object();
+  }
+}
+
+Status get_status(const Call& call) {
+  const http::ClusterStatus cluster = call.backend.admin.status();
+  const auto object = std::make_shared<MergedObject>();
+  object->json().field("status", "running").field("version", cluster.version);
+  object->json().field("uptime", cluster.uptime.millis() / 1'000);
+  call.backend.tasks.call(kAllWorkers, call.local_options(), object->add(write_worker_totals));
+  call.backend.tasks.call(task::Info{task::kRollingRun}, call.local_options(),
+                          object->add(write_task_totals));
+  object->finish([call](std::string_view text) { send_json(call.responder, text); });
+  return Status::success();
+}
+
+constexpr ParameterDoc kId = {"id", ParameterLocation::kPath, "string", "The task_id of the task."};
+constexpr ParameterDoc kListTasks[] = {
+    {"status", ParameterLocation::kQuery, "string",
+     "all (default), pending, running, completed, failed or cancelled."},
+    {"after", ParameterLocation::kQuery, "integer", "If `more` was true: the value of `next`."},
+    {"limit", ParameterLocation::kQuery, "integer", task::kLimitOfPage.text},
+    http::kConsistencyParameter,
+    http::kBoundParameter,
+    http::kTimeoutParameter};
+constexpr ParameterDoc kReadTask[] = {kId, http::kConsistencyParameter, http::kBoundParameter,
+                                      http::kTimeoutParameter};
+constexpr ParameterDoc kWriteTask[] = {kId, http::kKeyParameter, http::kTimeoutParameter};
+constexpr std::string_view kWorkerDone = R"({"success":true,"worker_id":"gpu-1","id":"gpu-1"})";
+constexpr std::string_view kTaskDone = R"({"success":true,"task_id":"task-1","id":"task-1"})";
+
+constexpr Route kRoutes[] = {
+    {{Method::kPost, "/api/workers/register", "",
+      "Register a worker. `capabilities` is a list of labels, or an object with the labels in "
+      "`hardware` and with numbers such as `memory_gb`.",
+      kWriteParameters, BodyKind::kRaw,
+      R"({"worker_id":"gpu-1","capabilities":{"hardware":["cuda"],"memory_gb":16}})", kWorkerDone},
+     register_worker},
+    {{Method::kPost, "/api/workers/status", "",
+      "Store the status of a worker. It is removed after 60 s without a request.", kWriteParameters,
+      BodyKind::kRaw, R"({"worker_id":"gpu-1","status":"running"})", kWorkerDone},
+     update_worker},
+    {{Method::kGet, "/api/workers", "",
+      "List up to 10,000 workers of the default pool, in `workers` and in a field for each id.",
+      kReadParameters, BodyKind::kNone, "",
+      R"({"workers":[{"worker_id":"gpu-1","status":"idle"}]})"},
+     list_workers},
+    {{Method::kPost, "/api/tasks", "",
+      "Add a task to the run 'tasks'. A larger `priority` runs first (default: 1). Without a "
+      "`task_id`, the task gets a new one.",
+      kWriteParameters, BodyKind::kRaw,
+      R"({"type":"test","priority":5,"requirements":{"hardware":["cuda"],"min_memory_gb":8}})",
+      kTaskDone},
+     submit_task},
+    {{Method::kPost, "/api/tasks/submit", "", "Like POST /api/tasks.", kWriteParameters,
+      BodyKind::kRaw, R"({"task_id":"task-1","type":"benchmark"})", kTaskDone},
+     submit_task},
+    {{Method::kGet, "/api/tasks", "", "List tasks, with the fields of their submissions.",
+      kListTasks, BodyKind::kNone, "",
+      R"({"tasks":[{"task_id":"task-1","status":"pending"}],"more":false,"next":1})"},
+     list_tasks},
+    {{Method::kGet, "/api/tasks/{id...}", "", "Show one task, with its result.", kReadTask,
+      BodyKind::kNone, "", R"({"task_id":"task-1","status":"pending"})"},
+     get_task},
+    {{Method::kPost, "/api/tasks/{id...}/cancel", "", "Cancel a task that has not ended.",
+      kWriteTask, BodyKind::kRaw, "{}", kTaskDone},
+     cancel_task},
+    {{Method::kGet,
+      "/status",
+      "",
+      "Count the workers and tasks, as this node sees them.",
+      {},
+      BodyKind::kNone,
+      "",
+      R"({"status":"running","version":"0.1.0","uptime":60,"workers":{"total":1,"active":0,)"
+      R"("idle":1},"tasks":{"total":1,"pending":1,"running":0,"completed":0,"failed":0}})"},
+     get_status},
+};
+
+}  // namespace
+}  // namespace d
+
+const System kSystemD{"Compatibility: system D", d::kRoutes};
+
+}  // namespace quorate::compat
