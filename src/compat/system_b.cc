@@ -134,20 +134,15 @@ Status ack(const Call& call) {
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"message_id"}));
   const std::string_view id = errors(body.name("message_id"));
   RETURN_IF_ERROR(errors.status());
-  const auto respond = respond_success<Code::kNotFound>(call);
+  const auto respond = respond_success<Code::kNotFound, Code::kLeaseLost>(call);
   const size_t colon = id.find(':');
   const Result<queue::Receipt> receipt = queue::Receipt::parse(id.substr(0, colon));
-  using Acked = Result<queue::SettleResult>;
   if (colon == std::string_view::npos || !receipt.ok()) {
-    respond(Acked(Status(Code::kNotFound, "'message_id' must be the id from a dequeue")), {});
+    const Status unknown(Code::kNotFound, "'message_id' must be the id from a dequeue");
+    respond(Result<queue::SettleResult>(unknown), {});
     return Status::success();
   }
-  call.backend.queues.call(queue::Ack{id.substr(colon + 1), {*receipt}}, call.options(),
-                           [respond](const Acked& acked, const AnswerOrigin& origin) {
-                             const Status stale(Code::kNotFound,
-                                                "the message was acknowledged or delivered again");
-                             respond(acked.ok() && acked->done == 0 ? Acked(stale) : acked, origin);
-                           });
+  call.backend.queues.call(queue::Ack{id.substr(colon + 1), {*receipt}}, call.options(), respond);
   return Status::success();
 }
 

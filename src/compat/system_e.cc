@@ -3,7 +3,6 @@
 // managers are that pool's stream workers.
 #include <algorithm>
 #include <cstdio>
-#include <set>
 
 #include "base/hash.h"
 #include "base/text.h"
@@ -166,23 +165,19 @@ void write_metrics(const stream::JobDetails& job, JsonWriter& json) {
                  static_cast<double>(progress.load.checkpoint_time.micros()) / 1e3, json);
 }
 
-// A job keeps its newest checkpoint and its savepoints.
+// A job keeps only its newest checkpoint. Its savepoints are numbered separately.
 void write_checkpoints(const stream::JobDetails& job, JsonWriter& json) {
-  const uint64_t latest = job.progress.checkpoint;
-  std::set<uint64_t, std::greater<>> numbers(job.savepoints.begin(), job.savepoints.end());
-  if (latest == 0) {
-    json.key("latest_checkpoint_id").null();
+  const stream::Progress& progress = job.progress;
+  if (progress.checkpoint == 0) {
+    json.key("latest_checkpoint_id").null().key("checkpoints").begin_array();
   } else {
-    json.field("latest_checkpoint_id", latest);
-    numbers.insert(latest);
+    json.field("latest_checkpoint_id", progress.checkpoint).key("checkpoints").begin_array();
+    json.begin_object().field("checkpoint_id", progress.checkpoint).field("status", "COMPLETED");
+    json.field("timestamp", progress.checkpoint_at.millis()).end_object();
   }
-  json.key("checkpoints").begin_array();
-  for (const uint64_t number : numbers) {
-    json.begin_object().field("checkpoint_id", number).field("status", "COMPLETED");
-    if (number == latest) {
-      json.field("timestamp", job.progress.checkpoint_at.millis());
-    }
-    json.end_object();
+  json.end_array().key("savepoints").begin_array();
+  for (const uint64_t savepoint : job.savepoints) {
+    json.number(savepoint);
   }
   json.end_array();
 }
@@ -291,11 +286,12 @@ constexpr Route kRoutes[] = {
       .summary = "List the newest checkpoint of a job, and its savepoints.",
       .parameters = kJob,
       .response_example = R"({"latest_checkpoint_id":7,"checkpoints":[{"checkpoint_id":7,)"
-                          R"("status":"COMPLETED","timestamp":1700000000000}]})",
+                          R"("status":"COMPLETED","timestamp":1700000000000}],"savepoints":[52]})",
       .response_extra_fields = R"({"latest_checkpoint_id":null})"},
      show_job<write_checkpoints>},
-    {{Method::kPost, "/jobs/{id}/savepoint", "", "Keep the newest checkpoint as a savepoint.", kJob,
-      BodyKind::kNone, "", R"({"checkpoint_id":7})"},
+    {{Method::kPost, "/jobs/{id}/savepoint", "",
+      "Keep the newest checkpoint as a savepoint. `checkpoint_id` is the number of the savepoint.",
+      kJob, BodyKind::kNone, "", R"({"checkpoint_id":7})"},
      take_savepoint},
     {{Method::kPost, "/jobs/{id}/cancel", "", "Stop a job.", kCancel, BodyKind::kNone, "",
       R"({"job_id":"clicks","status":"CANCELED"})"},

@@ -27,8 +27,9 @@ def connect(node, **options):
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("compat") / "cluster", settings=STEADY) as made:
-        yield made.start()
+    settings = {**STEADY, "cluster.partitions": 1}
+    with Cluster(tmp_path_factory.mktemp("compat") / "cluster", settings=settings) as made:
+        yield made.start().wait_settled()
 
 
 @pytest.fixture(scope="module")
@@ -194,7 +195,8 @@ def test_b_waits_for_a_conflicting_lock(nodes):
         assert (status()["lock_type"], status()["holders"]) == ("shared", ["ada", "bob"])
         assert release("ada") and release("bob") and waiter.result()
     assert (status()["lock_type"], status()["holders"]) == ("exclusive", ["eve"])
-    assert ok(nodes[0].get("/api/status"))["lock_manager"]["total_locks"] >= 0
+    wait_until(lambda: ok(nodes[0].get("/api/status"))["lock_manager"] == {
+        "total_locks": 1, "waiting_count": 0})
     assert release("eve") and not release("eve")
 
 
@@ -373,8 +375,8 @@ def test_e_follows_a_job_from_its_upload_to_its_cancellation(steady):
     upload = {"job_file": ("job.sql", b"SELECT 1")}
     job = ok(one.post("/jobs/submit", files=upload))["job_id"]
     assert ok(two.get(f"/jobs/{job}/status"))["status"] == "CREATED"
-    assert ok(two.get(f"/jobs/{job}/checkpoints")) == {"latest_checkpoint_id": None,
-                                                       "checkpoints": []}
+    assert ok(two.get(f"/jobs/{job}/checkpoints")) == {
+        "latest_checkpoint_id": None, "checkpoints": [], "savepoints": []}
     (taken,) = post(one, "/v1/stream-workers/w/take", slots=4, lease="10m")["jobs"]
 
     def checkpoint(number):
@@ -382,10 +384,11 @@ def test_e_follows_a_job_from_its_upload_to_its_cancellation(steady):
              state="s", rows=500 * number, blocked=25, checkpoint_time="12ms")
 
     checkpoint(1)
-    assert post(two, f"/jobs/{job}/savepoint") == {"checkpoint_id": 1}
+    savepoint = post(two, f"/jobs/{job}/savepoint")["checkpoint_id"]
     checkpoint(2)
     listed = ok(two.get(f"/jobs/{job}/checkpoints"))
-    assert [each["checkpoint_id"] for each in listed["checkpoints"]] == [2, 1]
+    assert [each["checkpoint_id"] for each in listed["checkpoints"]] == [2]
+    assert listed["savepoints"] == [savepoint]
     metrics = ok(two.get(f"/jobs/{job}/metrics"))
     assert metrics.pop("throughput") >= 0 and metrics == {
         "job_id": job, "records_processed": 1000, "checkpoints_completed": 2, "backpressure": 0.25,
@@ -396,8 +399,9 @@ def test_e_follows_a_job_from_its_upload_to_its_cancellation(steady):
               "available_slots": 3, "utilization": 0.25, "total_jobs": 1, "running_jobs": 1}
     wait_until(lambda: totals.items() < ok(two.get("/cluster/metrics")).items())
     assert [(each["job_id"], each["status"]) for each in ok(two.get("/jobs"))] == [(job, "RUNNING")]
-    assert post(one, f"/jobs/{job}/cancel?with_savepoint=true") == {
-        "job_id": job, "status": "CANCELED", "checkpoint_id": 2}
+    cancelled = post(one, f"/jobs/{job}/cancel?with_savepoint=true")
+    assert cancelled["status"] == "CANCELED"
+    assert ok(two.get(f"/v1/jobs/{job}"))["savepoints"] == [savepoint, cancelled["checkpoint_id"]]
     status = ok(two.get(f"/jobs/{job}/status"))
     assert status["status"] == "CANCELED" and status["start_time"] <= status["end_time"]
     assert two.get("/jobs/unknown/status").status_code == 404

@@ -26,9 +26,9 @@ def raw_connection(node, *words, **options):
 
 
 def fill(client, count):
-    script = "for key = ARGV[1], ARGV[2] do redis.call('set', 'old:' .. key, 'value') end"
     for first in range(0, count, 10_000):
-        client.eval(script, 0, first, first + 9_999)
+        client.execute_command("KV.MPUT", 10_000, *(word for key in range(first, first + 10_000)
+                                                    for word in (b"old:%d" % key, b"v")))
 
 
 def wait_until_freed(node, within=60):
@@ -129,9 +129,7 @@ def test_a_keyspace_with_an_index_is_flushed_in_steps(steady):
 def test_sixteen_million_keys_are_flushed_at_once_and_freed_in_the_background(directory):
     with Cluster(directory, count=1, settings=STEADY) as cluster:
         client = connect(cluster.start().nodes[1])
-        for first in range(0, 16_000_000, 10_000):
-            client.execute_command("MSET", *(word for key in range(first, first + 10_000)
-                                             for word in (b"%d" % key, b"v")))
+        fill(client, 16_000_000)
         used = client.info("memory")["used_memory"]
         begin = time.monotonic()
         assert client.flushall(asynchronous=True)
