@@ -3,9 +3,9 @@
 // are those published for another system, called "B" in docs/originals.md. Clients connect to any
 // node, as they would behind a load balancer.
 //
-// Each service is first saturated to measure its maximum throughput. Its latency is then measured
-// at the rate that B has published, but at no more than half of that maximum, because the latency
-// of a saturated closed loop only reflects the number of clients.
+// Each service is saturated to measure its maximum throughput. Its latency is measured at the rate
+// that B has published, because the latency of a saturated closed loop only reflects the number of
+// clients.
 #include <algorithm>
 #include <cmath>
 #include <map>
@@ -81,9 +81,7 @@ class ServicesBench {
     if (nodes <= 3 && wants("stage")) {
       measure_stages();
     }
-    if (wants("saturated") || wants("paced")) {
-      measure_services(nodes == 1 ? kOfferedToOne : kOfferedToThree);
-    }
+    measure_services(nodes == 1 ? kOfferedToOne : kOfferedToThree);
     if (nodes == 3 && wants("hits")) {
       measure_hits();
     }
@@ -105,11 +103,6 @@ class ServicesBench {
 
   [[nodiscard]] bool wants(const char* name) const { return arguments_.wants(id_ + name); }
 
-  // A smoke test (--smallest) is too short to find the maximum rate.
-  [[nodiscard]] double paced_rate(double offered_rate, double maximum) const {
-    return arguments_.smoke_test ? offered_rate : std::min(offered_rate, maximum / 2);
-  }
-
   void measure_services(const OfferedRates& rates) {
     measure_service("locks", "100 clients, 50 locks, 60 % shared", rates.locks,
                     &ServicesBench::run_locks);
@@ -121,17 +114,16 @@ class ServicesBench {
 
   void measure_service(const std::string& name, const char* description, double offered_rate,
                        LoadMeasurement (ServicesBench::*load)(double)) {
-    const double maximum =
-        measure("saturated_" + name, description, [&] { return (this->*load)(0); });
+    if (wants("saturated")) {
+      measure("saturated_" + name, description, [&] { return (this->*load)(0); });
+    }
     if (ports_.size() <= 3 && wants("paced")) {
-      measure("paced_" + name, description,
-              [&] { return (this->*load)(paced_rate(offered_rate, maximum)); });
+      measure("paced_" + name, description, [&] { return (this->*load)(offered_rate); });
     }
   }
 
-  // Reports the load, and returns its rate.
-  double measure(const std::string& name, const char* description,
-                 const std::function<LoadMeasurement()>& load) {
+  void measure(const std::string& name, const char* description,
+               const std::function<LoadMeasurement()>& load) {
     store_.wait_until_idle();
     const UsageMeter meter(store_);
     const double cpu = store_.cpu_seconds();
@@ -145,7 +137,6 @@ class ServicesBench {
          "/cpu-s"});
     std::ranges::copy(meter.read(), std::back_inserter(measurement.details));
     add_rows(name, description, measurement);
-    return measurement.rate();
   }
 
   void add_rows(const std::string& name, const char* description,
@@ -188,14 +179,13 @@ class ServicesBench {
   }
 
   // For a fixed-rate run, the queues are filled in advance, so that the dequeue latency does not
-  // include time spent waiting for a message. At saturation, a consume carries the last ack.
+  // include time spent waiting for a message. A consume carries the last ack.
   LoadMeasurement run_queue(double per_second) {
     QueueLoadOptions options = queue_options(per_second);
+    options.make_protocol = [] { return make_combined_http_protocol(1'024); };
+    options.store = &store_;
     if (per_second > 0) {
       options.backlog = 500;
-    } else {
-      options.make_protocol = [] { return make_combined_http_protocol(1'024); };
-      options.store = &store_;
     }
     const QueueLoadResult result = run_queue_load(options);
     LoadMeasurement measurement{result.acknowledged - options.backlog, result.seconds,
@@ -354,9 +344,8 @@ class ServicesBench {
   }
 
   void measure_queues(const std::string& name, const char* description, double offered_rate) {
-    const LoadMeasurement saturated = run_queue(0);
-    add_rows(name + "_saturated", description, saturated);
-    add_rows(name + "_paced", description, run_queue(paced_rate(offered_rate, saturated.rate())));
+    add_rows(name + "_saturated", description, run_queue(0));
+    add_rows(name + "_paced", description, run_queue(offered_rate));
   }
 
   Report& report_;

@@ -315,7 +315,7 @@ class QueueLoad {
         worker.in_flight.pop_back();
         confirm_acknowledged(worker, Time::now());
       }
-      if (protocol.acks_with_consume() || (protocol.supports_pipelining() && !is_paced(worker))) {
+      if ((protocol.acks_with_consume() || protocol.supports_pipelining()) && !is_paced(worker)) {
         worker.in_flight.push_back(RequestKind::kTake);
         protocol.consume(queue, {options_.batch, options_.lease_seconds}, request_);
       }

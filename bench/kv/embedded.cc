@@ -44,6 +44,14 @@ bool has_stored_value(Result<Entry> entry) {
   return unwrap_or_exit(std::move(entry)).value == kEmbeddedValue;
 }
 
+// One stall of the machine determines the p99.9 of a short window, so a tail latency is the median
+// of many windows.
+double median_of_windows(const Arguments& arguments, const std::function<double()>& measure) {
+  std::vector<double> windows(arguments.by_mode(15U, 15, 1));
+  std::ranges::generate(windows, measure);
+  return median(windows);
+}
+
 // Keeps asynchronous calls in flight for some time. Each completion starts the next call, so all
 // calls are started on the node's thread.
 class ConcurrentCallers {
@@ -100,6 +108,7 @@ class EmbeddedBench {
         arguments_(arguments),
         id_(std::move(id)),
         keys_(arguments.by_mode(5'000, 1'000, 10)),
+        sessions_(arguments.by_mode(10'000, 10'000, 10)),
         load_time_(arguments.by_mode(5'000, 1'000, 10)),
         nodes_(unwrap_or_exit(Database::open_cluster(options, nodes))) {
     for (const auto& node : nodes_) {
@@ -127,12 +136,23 @@ class EmbeddedBench {
     });
     add_latency("rate_limit",
                 [&](Key key) { return unwrap_or_exit(leader().rate_limit(key, limit)).allowed; });
-    const size_t sessions = arguments_.by_mode(10'000, 10'000, 10);
-    store_keys(sessions);
-    add_session_latency(sessions);
-    add_session_rate(sessions);
+    store_keys(sessions_);
+    add_session_rate();
     add_put_rate("batch1", 1, 1);
     add_put_rate("batch100", 1, 100);
+  }
+
+  void measure_tail() {
+    store_keys(sessions_);
+    uint64_t calls = 0;
+    uint64_t completed = 0;
+    const double p999_us = median_of_windows(arguments_, [&] {
+      const Histogram latency = run_session_window(calls);
+      completed += latency.count();
+      return 1e3 * quantile_millis(latency, 999'000);
+    });
+    add_row("sessions", "10,000 sessions, 20,000 calls a second", {{"p999", p999_us, "us"}},
+            {"sessions found or stored", completed, calls});
   }
 
   void measure_rates() {
@@ -231,8 +251,8 @@ class EmbeddedBench {
             {"expected results", expected, latency.count()});
   }
 
-  // A call that starts late counts from when it was due.
-  void add_session_latency(size_t sessions) {
+  // A call that starts late counts from when it was due. Adds the started calls to `total`.
+  Histogram run_session_window(uint64_t& total) {
     constexpr std::chrono::microseconds kInterval(50);
     const auto calls = static_cast<uint64_t>(2 * load_time_ / kInterval);
     std::minstd_rand prng(1);
@@ -242,7 +262,7 @@ class EmbeddedBench {
     Time::time_point due = Time::now();
     for (size_t call = 0; call < calls; ++call, due += kInterval) {
       std::this_thread::sleep_until(due);
-      use_session(call % sessions, prng, [&, due] {
+      use_session(call % sessions_, prng, [&, due] {
         latency.record(nanos_between(due, Time::now()));
         if (latency.count() == calls) {
           std::exchange(finished, {}).set_value();
@@ -250,9 +270,8 @@ class EmbeddedBench {
       });
     }
     all_finished.wait();
-    add_row("sessions", "10,000 sessions, 20,000 calls a second",
-            {{"p999", 1e3 * quantile_millis(latency, 999'000), "us"}},
-            {"sessions found or stored", latency.count(), calls});
+    total += calls;
+    return latency;
   }
 
   // Reads or, in 30 % of the calls, writes a session. Fails the run if the session is missing.
@@ -269,11 +288,11 @@ class EmbeddedBench {
     }
   }
 
-  void add_session_rate(size_t sessions) {
+  void add_session_rate() {
     std::minstd_rand prng(1);
     size_t next = 0;
     ConcurrentCallers callers(128, [&](const ConcurrentCallers::Completion& completed) {
-      use_session(next++ % sessions, prng, completed);
+      use_session(next++ % sessions_, prng, completed);
     });
     const std::vector<NamedValue> rates = callers.run(leader(), 2 * load_time_, 1);
     add_row("sessions", "10,000 sessions, 128 callers, 30 % writes", rates,
@@ -319,19 +338,20 @@ class EmbeddedBench {
   const Arguments& arguments_;
   const std::string id_;
   const size_t keys_;
+  const size_t sessions_;
   const std::chrono::milliseconds load_time_;
   const std::vector<std::unique_ptr<Database>> nodes_;
   size_t leader_ = 0;
 };
 
-// `mode` is "synced", "unsynced" or "reads". Reads get a cluster of their own, because writes are
-// slower once other nodes cache their keys.
+// `mode` is "reads", "synced" or "unsynced"; the last two may have the prefix "tail_". Reads get a
+// cluster of their own, because writes are slower once other nodes cache their keys.
 void measure_embedded_cluster(Report& report, const Arguments& arguments,
                               const std::string& directory, const std::string& mode,
                               uint32_t nodes) {
   DatabaseOptions options = {.directory = directory};
   options.settings["cluster.replication"] = std::to_string(nodes);
-  if (mode == "unsynced") {
+  if (mode.ends_with("unsynced")) {
     options.settings["storage.sync"] = "never";
   }
   if (arguments.smoke_test) {  // saves processor time, and prevents elections on a busy machine
@@ -343,6 +363,9 @@ void measure_embedded_cluster(Report& report, const Arguments& arguments,
   EmbeddedBench bench(report, arguments, mode + "_" + std::to_string(nodes), options, nodes);
   if (mode == "reads") {
     return bench.measure_reads();
+  }
+  if (mode.starts_with("tail_")) {
+    return bench.measure_tail();
   }
   bench.measure_latencies();
   if (nodes == 3) {
@@ -358,9 +381,17 @@ void measure_embedded(Report& report, const Arguments& arguments, const std::str
     report.add_values("bare", "a write and fdatasync of 4 KiB, p50", {{"sync", sync_us, "us"}},
                       {"measurements without an error", sync_us > 0 ? 1U : 0U, 1});
   }
-  for (const std::string mode : {"reads", "synced", "unsynced"}) {
-    const uint32_t nodes_max = mode == "reads" || arguments.smoke_test ? 3 : 7;
-    for (uint32_t nodes = 1; nodes <= nodes_max; nodes += 2) {
+  if (arguments.wants("tail_bare")) {
+    const double p999_us = median_of_windows(arguments, [&] {
+      return measure_bare_sync(directory, arguments.by_mode(10'000, 3'000, 5)).p999_us;
+    });
+    report.add_values("tail_bare", "a write and fdatasync of 4 KiB", {{"p999", p999_us, "us"}},
+                      {"measurements without an error", p999_us > 0 ? 1U : 0U, 1});
+  }
+  for (const std::string mode : {"reads", "synced", "unsynced", "tail_synced", "tail_unsynced"}) {
+    const bool is_tail = mode.starts_with("tail_");
+    const uint32_t nodes_max = mode == "reads" || is_tail || arguments.smoke_test ? 3 : 7;
+    for (uint32_t nodes = is_tail ? 3 : 1; nodes <= nodes_max; nodes += 2) {
       if (arguments.wants(mode + "_" + std::to_string(nodes))) {
         measure_embedded_cluster(report, arguments, directory + "/cluster", mode, nodes);
         std::filesystem::remove_all(directory + "/cluster");

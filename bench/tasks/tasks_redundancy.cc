@@ -22,7 +22,8 @@ namespace {
 
 constexpr uint32_t kClientsPerHandler = 50;
 constexpr double kPacedPerSecond = 1'000;  // far below saturation at every cluster size
-constexpr const char* kHome = "default";   // the worker pool; its name determines the Raft group
+constexpr double kPacedListsPerSecond = 100;
+constexpr const char* kHome = "default";  // the worker pool; its name determines the Raft group
 // The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
 // of a million tasks per run.
 constexpr uint64_t kTasksOfRun = 250'000;
@@ -158,23 +159,30 @@ class RedundancyBench {
   // ---- operations of 50 clients -----------------------------------------------------------------
 
   // Measures the maximum rate and the CPU time of the busiest node, and then the latency at
-  // kPacedPerSecond. The clients are spread over `ports`.
+  // `paced_rate`. Each run lasts a second, so that opening the connections does not distort it. The
+  // clients are spread over `ports`.
   [[nodiscard]] std::vector<NamedValue> measure_operation(
-      const std::vector<uint16_t>& ports, const HttpLoadGenerator::Make& make) const {
-    const uint64_t operations = std::max<uint64_t>(arguments_.operations, kClientsPerHandler);
+      const std::vector<uint16_t>& ports, const HttpLoadGenerator::Make& make,
+      double paced_rate = kPacedPerSecond) const {
+    RunLength length = {.seconds = 1};
+    if (arguments_.smoke_test) {
+      length = {.operations = kClientsPerHandler};
+      paced_rate = kPacedPerSecond;
+    }
     HttpLoadGenerator clients(kClientsPerHandler, make);
     std::vector<double> rates;
+    uint64_t operations = 0;
     const std::vector<double> cpu = store_->cpu_seconds_per_process();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      rates.push_back(
-          run_closed_loop(ports, kClientsPerHandler, {operations}, clients).per_second());
+      const LoadRunResult result = run_closed_loop(ports, kClientsPerHandler, length, clients);
+      rates.push_back(result.per_second());
+      operations += result.operations;
     }
     const double busiest_us = store_->busiest_cpu_seconds(cpu) * 1e6;
-    const LoadRunResult paced =
-        run_closed_loop(ports, kClientsPerHandler,
-                        {.operations = operations, .per_second = kPacedPerSecond}, clients);
+    length.per_second = paced_rate;
+    const LoadRunResult paced = run_closed_loop(ports, kClientsPerHandler, length, clients);
     return {{"rate", median(rates), "/s"},
-            {"busiest", busiest_us / static_cast<double>(operations * arguments_.runs), "us"},
+            {"busiest", busiest_us / static_cast<double>(operations), "us"},
             {"paced", quantile_millis(paced.latency, 500'000), "ms"}};
   }
 
@@ -197,6 +205,11 @@ class RedundancyBench {
     };
     add("lookup", "50 clients at all nodes query one task each",
         measure_operation(store_->http_ports(), query));
+    const auto list = [](size_t) {
+      return http_request("GET", "/api/tasks?limit=1000&consistency=follower");
+    };
+    add("list", "50 clients at all nodes list 1,000 tasks",
+        measure_operation(store_->http_ports(), list, kPacedListsPerSecond));
   }
 
   void measure_status_updates() {
