@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
+#include "compat/compat.h"
 #include "http/admin.h"
 #include "http/bind_access.h"
 #include "http/bind_console.h"
@@ -313,7 +314,8 @@ Status NodeRuntime::prepare_crash_guard(node::Options& options) {
 }
 
 Status NodeRuntime::open_loop() {
-  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin, options_.shares_loop});
+  loop_ =
+      std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin, options_.install_reactor});
   Result<std::unique_ptr<listener::IoThreads>> io_threads =
       listener::IoThreads::start(loop_->context(), config_.io_threads);
   RETURN_IF_ERROR(io_threads);
@@ -465,6 +467,7 @@ Status NodeRuntime::open_http() {
   http::bind_keyspaces(*keyspaces_, *kv_, router_);
   server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
   http::bind_cluster(*admin_, router_);
+  compat::bind_compat({services_->apis(), node_->clock(), *loop_}, *kv_, *admin_, router_);
   bind_backups(*backups_, router_);
   http::bind_access(*principal_admin_, router_);
   console_->bind(router_);
@@ -564,6 +567,7 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
                               .state_bytes_max = memory_->bytes_max(),
                               .evicted_keys = memory_->evicted_keys(),
                               .expired_keys = memory_->expired_keys(),
+                              .flushed_keys = memory_->flushed_keys(),
                               .state_bytes_peak = memory_->used_bytes_peak(),
                               .system_bytes = system_bytes,
                               .fences = memory_->fences().count,
