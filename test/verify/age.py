@@ -79,8 +79,9 @@ def parse_arguments():
     parser.add_argument("kinds", nargs="*", metavar="KIND",
                         help=", ".join(kind.name for kind in KINDS))
     parser.add_argument("--short", action="store_true", help="fewer objects, all in one cluster")
-    parser.add_argument("--merge", type=pathlib.Path, metavar="DIRECTORY",
-                        help="take the results of the other kinds from this earlier run")
+    parser.add_argument("--merge", type=pathlib.Path, metavar="DIRECTORY", default=[],
+                        action="append",
+                        help="take the results of the other kinds from earlier runs")
     parser.add_argument("--publish", action="store_true", help="also write into docs/verify.md")
     arguments = parser.parse_args()
     if unknown := set(arguments.kinds) - {kind.name for kind in KINDS}:
@@ -91,8 +92,9 @@ def parse_arguments():
 def measure(arguments, results):
     """Saves the results after each run, so that --merge can complete an interrupted command."""
     saved = {"commands": [], "comparisons": []}
-    if arguments.merge:
-        saved = json.loads((arguments.merge / "results.json").read_text())
+    for earlier in arguments.merge:
+        for name, values in json.loads((earlier / "results.json").read_text()).items():
+            saved[name] += values
     kinds = [kind for kind in KINDS if kind.name in arguments.kinds or not arguments.kinds]
     form, begun = SHORT if arguments.short else FULL, time.monotonic()
     command = " ".join(["./dev verify age", *["--short"] * arguments.short, *arguments.kinds])

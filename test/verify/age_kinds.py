@@ -107,7 +107,7 @@ def body(**fields):
 
 LIBRARY = "\"#!lua name=f@\nredis.register_function('f@', function() return 1 end)\""
 KINDS = (
-    key_kind("strings", "kv.kKey string generic bitmap hyperloglog transactions /v1/kv",
+    key_kind("strings", "kv.kKey string generic bitmap hyperloglog transactions /v1/kv /api/v1",
              "SET string:@ x"),
     key_kind("hashes", "hash", "HSET hash:@ a x", f"HPEXPIRE hash:@ {HOUR_MS} FIELDS 1 a"),
     key_kind("lists", "list", "RPUSH list:@ x"),
@@ -134,11 +134,11 @@ KINDS = (
          ("DELETE /v1/keyspaces/space@",), is_slow=True),
     connection_kind("connections", "connection", "CLIENT TRACKING ON", "GET tracked:@"),
     connection_kind("watches", "", "KV.WATCH PREFIX watched:@"),
-    Kind("locks", "lock /v1/locks /v1/lock-owners /lock /unlock",
+    Kind("locks", "lock /v1/locks /v1/lock-owners /lock /unlock /api/lock",
          (f"LOCK.ACQUIRE lock:@ EXCLUSIVE owner:@ LEASE {HOUR_MS}",),
          ("LOCK.RELEASE lock:@ owner:@",)),
     Kind("queues", "queue queue.kQueue queue.kNumbers queue.kRemovedCounts /v1/queues "
-         "/queue/produce",
+         "/queue/produce /api/queue",
          ("QUEUE.PRODUCE reply:@ x",), ("QUEUE.PURGE reply:@",)),
     Kind("messages", "queue.kMessage queue.kDeliveryState queue.kDedup",
          ("QUEUE.PRODUCE jobs x KEY key@ ID id@",), (acknowledge_all,)),
@@ -156,10 +156,11 @@ KINDS = (
          (f"TASK.REGISTER worker@ POOL pool@ LEASE {HOUR_MS}",), ("TASK.LEAVE worker@ POOL pool@",),
          idle_max=10_000 - ROOM),
     Kind("stream-jobs", "stream.kJob stream.kSpec stream.kCheckpoint stream.kSavepoint "
-         "stream.kReport stream.kWorker stream.kTotals /v1/jobs /jobs/submit /v1/stream-workers",
+         "stream.kReport stream.kWorker stream.kTotals /v1/jobs /jobs /jobs/submit "
+         "/v1/stream-workers",
          (run_jobs,), ("STREAM.CANCEL job@ POOL jobs", "STREAM.LEAVE job@ POOL jobs",
                        "STREAM.REMOVE job@ POOL jobs"), count=FEW),
-    Kind("cache-regions", "cache /v1/caches /cache",
+    Kind("cache-regions", "cache /v1/caches /cache /api/cache",
          ("CACHE.SET region@", "CACHE.PUT region@ key x", "CACHE.GET region@ key"),
          ("CACHE.DROP region@", "DELETE /v1/keyspaces/region@"), count=FEW),
     Kind("cached-values", "", ("CACHE.PUT pages key@ x", "CACHE.GET pages key@"),

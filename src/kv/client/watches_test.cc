@@ -360,6 +360,7 @@ TEST(watches, a_write_gives_no_turn_to_other_watches_but_their_cursors_advance) 
   Cluster cluster{{.history_bytes_max = 4'096}};
   Api api{cluster};
   Watches watches{api};
+  api.write(Put{.key = "{a}first", .value = "1"}, {}, [](const auto&...) {});
   const auto notes = std::make_shared<Notes>();
   watches.start({.prefix = "{a}quiet"}, notes);
   Instant now;
@@ -374,7 +375,7 @@ TEST(watches, a_write_gives_no_turn_to_other_watches_but_their_cursors_advance) 
   }
   EXPECT_EQ(notes->pages, 0u);
   run(watches, now, Duration::seconds(1));
-  EXPECT_EQ(notes->positions.front().after, Revision(40));
+  EXPECT_EQ(notes->positions.front().after, Revision(41));
   write("{a}quiet");
   EXPECT_EQ(notes->event_lines.size(), 1u);
 }
