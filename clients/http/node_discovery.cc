@@ -54,10 +54,6 @@ ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
   return {std::string(cluster->get_string()), addresses_in(body, "/http")};
 }
 
-bool is_loopback_address(std::string_view address) {
-  return parse_address(address).value_or(Address()).is_loopback();
-}
-
 }  // namespace
 
 std::string ClusterIdPin::expected_id() {
