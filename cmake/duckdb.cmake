@@ -3,16 +3,18 @@
 # The engine uses DuckDB's internal C++ interface, which changes with each release. So the version
 # must match exactly, and the prefix must have all headers, not only duckdb.hpp.
 set(duckdb_version 2.0.0)
-set(duckdb_library ${QUORATE_DUCKDB}/lib/libduckdb.so)
 set(duckdb_advice "Unset QUORATE_DUCKDB and run ./dev build stream, which downloads DuckDB.")
 
-foreach(file IN ITEMS lib/libduckdb.so include/duckdb/planner/binder.hpp include/fmt/format.h)
-  if(NOT EXISTS ${QUORATE_DUCKDB}/${file})
-    message(FATAL_ERROR "${QUORATE_DUCKDB}/${file} is missing. The stream engine needs the library "
-                        "of DuckDB ${duckdb_version}, and in include/ the contents of src/include "
-                        "and third_party/fmt/include of its sources. ${duckdb_advice}")
-  endif()
-endforeach()
+find_file(duckdb_library libduckdb.so PATHS ${QUORATE_DUCKDB} NO_DEFAULT_PATH NO_CACHE
+          PATH_SUFFIXES lib/${CMAKE_LIBRARY_ARCHITECTURE} lib64 lib)
+if(NOT duckdb_library)
+  message(FATAL_ERROR "There is no libduckdb.so in the library folders of ${QUORATE_DUCKDB}. "
+                      "${duckdb_advice}")
+endif()
+if(NOT EXISTS ${QUORATE_DUCKDB}/include/duckdb/planner/binder.hpp)
+  message(FATAL_ERROR "${QUORATE_DUCKDB}/include lacks the internal headers of DuckDB, such as "
+                      "duckdb/planner/binder.hpp, which the stream engine needs. ${duckdb_advice}")
+endif()
 
 find_package(Python3 3.9 REQUIRED COMPONENTS Interpreter)
 execute_process(COMMAND ${Python3_EXECUTABLE} -c [[
@@ -29,7 +31,11 @@ endif()
 # Programs find the library through a link in the build folder. Their search path can then be
 # relative, and a packaged program does not search the home folder of the user who built it.
 file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/duckdb)
-file(CREATE_LINK ${duckdb_library} ${CMAKE_BINARY_DIR}/duckdb/libduckdb.so SYMBOLIC)
+file(GLOB duckdb_files ${duckdb_library}*)  # a system's library is loaded by a versioned name
+foreach(file IN LISTS duckdb_files)
+  cmake_path(GET file FILENAME name)
+  file(CREATE_LINK ${file} ${CMAKE_BINARY_DIR}/duckdb/${name} SYMBOLIC)
+endforeach()
 add_library(duckdb INTERFACE)
 target_include_directories(duckdb SYSTEM INTERFACE ${QUORATE_DUCKDB}/include)
 target_link_libraries(duckdb INTERFACE ${CMAKE_BINARY_DIR}/duckdb/libduckdb.so)
