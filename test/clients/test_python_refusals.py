@@ -8,8 +8,6 @@ import asyncio
 import collections.abc
 import contextlib
 import inspect
-import pathlib
-import re
 import socket
 import typing
 
@@ -226,7 +224,16 @@ def test_a_request_that_is_too_large_is_refused(nodes, twin, opened, finish):
             finish(write())
 
 
-def test_client_and_server_have_the_same_request_size_limits():
-    limits = (pathlib.Path(__file__).resolve().parents[2] / "src/base/limits.h").read_text()
-    assert re.search(rf"kRequestBytesMax = {calls.BODY_BYTES_MAX >> 20} \* 1024 \* 1024;", limits)
-    assert re.search(rf"kHttpHeaderBytesMax = {calls.PATH_BYTES_MAX >> 10} \* 1024;", limits)
+def test_client_and_server_have_the_same_request_size_limits(single):
+    def first_status(path, body_bytes):
+        """Sends only the header. The node responds with 100 if it would read the body."""
+        with socket.create_connection(("127.0.0.1", single.nodes[1].http), 30) as link:
+            link.sendall(f"PUT {path} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\n"
+                         f"Content-Length: {body_bytes}\r\n\r\n".encode())
+            return int(link.recv(12, socket.MSG_WAITALL).split()[1])
+
+    assert first_status("/v1/kv/k", calls.BODY_BYTES_MAX) == 100
+    assert first_status("/v1/kv/k", calls.BODY_BYTES_MAX + 1) == 413
+    # The node's limit includes the header fields.
+    assert first_status("/v1/kv/k?if_value=".ljust(calls.PATH_BYTES_MAX - 100, "x"), 1) == 100
+    assert first_status("/v1/kv/k?if_value=".ljust(calls.PATH_BYTES_MAX + 1, "x"), 1) == 431

@@ -12,6 +12,8 @@ import pytest
 import redis
 
 from cluster import Cluster
+from test_dangerous import ROOT, secured
+from waiting import wait_until
 
 GENERATOR = "openapi-python-client==0.29.1"
 COMMITTED = pathlib.Path(__file__).resolve().parents[2] / "docs/openapi.json"
@@ -126,28 +128,52 @@ def test_the_committed_openapi_file_matches_the_server(directory):
     assert COMMITTED.read_text().splitlines() == actual.splitlines()
 
 
-def test_responses_match_their_schemas(directory):
-    checked = 0
-    with Cluster(directory, count=1) as cluster:
-        cluster.start()
-        with httpx.Client(base_url=f"http://127.0.0.1:{cluster.nodes[1].http}", timeout=30,
+def create_one_object_of_each_kind(http):
+    """Names them all "1". Returns the URLs of the routes that need other arguments."""
+    def ask(method, path, **body):
+        return http.request(method, path, json=body).raise_for_status().json()
+
+    ask("POST", "/v1/keyspaces", name="1")
+    for path in "/v1/kv/1", "/v1/caches/1/1":
+        http.put(path, content="{}").raise_for_status()
+    ask("POST", "/v1/kv:create_index", index="1", field="a")
+    ask("PUT", "/access/users/1", password="a long password", grants=[{"rights": ["read"]}])
+    ask("POST", "/access/tokens", name="1", grants=[{"rights": ["read"]}])
+    ask("POST", "/v1/locks/1/acquire", owner="1", lease="1h")
+    for _ in range(2):  # one of the routes consumes a message
+        ask("POST", "/v1/queues/1/produce", messages=[{"body": "x"}])
+    ask("PUT", "/v1/workers/1", lease="1h")
+    ask("POST", "/v1/runs/1/tasks", suite="1", tasks=[{"name": "1", "payload": "{}"}], last=True)
+    ask("POST", "/v1/jobs/1/submit", script="SELECT 1")
+    job, = ask("POST", "/v1/stream-workers/1/take", slots=1, lease="1m")["jobs"]
+    ask("POST", "/v1/stream-workers/1/complete", job="1", token=job["token"], number=1, state="x")
+    ask("POST", "/api/tasks/submit", task_id="1")
+    wait_until(lambda: http.post("/cluster/backup/open?backup=1&group=1").json()["ready"])
+    return {"/cluster/backup/snapshot": "/cluster/backup/snapshot?backup=1&group=1",
+            "/cluster/backup/log": "/cluster/backup/log?group=0&after=1&through=2"}
+
+
+def test_responses_match_their_schemas(directory, tmp_path):
+    """Every GET route must succeed, except the endless streams and the console's files, which have
+    no single content type."""
+    with Cluster(directory, count=1, settings=secured(tmp_path)) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        wait_until(node.ready)
+        with httpx.Client(base_url=f"http://127.0.0.1:{node.http}", timeout=30,
+                          headers={"Authorization": f"Bearer {ROOT}"},
                           follow_redirects=True) as http:
+            targets = create_one_object_of_each_kind(http)
             for path, methods in http.get("/openapi.json").json()["paths"].items():
-                if "get" not in methods:
+                content = "get" in methods and methods["get"]["responses"]["200"]["content"]
+                if not content or "text/event-stream" in content or path.startswith("/ui/assets"):
                     continue
-                content = methods["get"]["responses"]["200"]["content"]
-                if "text/event-stream" in content:
-                    continue  # the response is an endless stream
-                name = "jobs" if "queue" in path else "1"
-                answer = http.get(re.sub(r"\{\w+\}", name, path))
-                if answer.status_code != 200:
-                    continue
+                answer = http.get(targets.get(path) or re.sub(r"\{\w+\}", "1", path))
+                assert answer.status_code == 200, (path, answer.text)
                 kind = answer.headers["Content-Type"].split(";")[0]
                 assert kind in content, (path, kind)
                 if kind == "application/json":
                     assert complaint(content[kind]["schema"], answer.json()) == "", path
-                checked += 1
-    assert checked >= 15
 
 
 def test_the_openapi_schemas_list_all_fields_of_key_reads_and_comparisons(directory):

@@ -79,10 +79,8 @@ def random_job(seeds, kafka, source="events", prefix=""):
 
 @pytest.mark.parametrize("count", [5, pytest.param(200, marks=pytest.mark.soak)])
 def test_random_jobs_of_the_builder_are_accepted(count):
-    refusals = collections.Counter(refusal_of(random_job([seed], KAFKA).sql())
-                                   for seed in range(count))
-    print(f"{refusals['']} of {count} jobs were accepted: {refusals}")
-    assert refusals[""] >= 0.8 * count
+    refusals = {seed: refusal_of(random_job([seed], KAFKA).sql()) for seed in range(count)}
+    assert not {seed: refusal for seed, refusal in refusals.items() if refusal}
 
 
 @pytest.mark.parametrize("name", ["simple", "stateful", "chained"])
