@@ -31,8 +31,10 @@ MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
 HANGS_AFTER = 600
-# ./dev test does not require these programs. A test that tries to start one is skipped, except
-# with --all, which sets REQUIRE_PROGRAMS.
+# ./dev test --all sets REQUIRE_PROGRAMS. A skip is then a failure, unless its reason has this
+# prefix, which says that no installation would help.
+UNSUPPORTED = "unsupported here:"
+# A test that tries to start one of these programs is skipped if it is missing.
 OPTIONAL_PROGRAMS = ("curl", "redis-cli", "redis-benchmark", "redis-server", "zsh")
 ASAN_OPTIONS = ":".join([
     "verify_asan_link_order=0",  # allows the library that machine.py preloads
@@ -92,7 +94,7 @@ def own_network():
     wrap = ["unshare", "--net", "--", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"]
     probe = subprocess.run([*wrap, "true"], capture_output=True, timeout=30, check=False)
     if probe.returncode != 0:
-        pytest.skip("no network namespace may be made here (root can): "
+        pytest.skip(f"{UNSUPPORTED} cannot create a network namespace (root can): "
                     + probe.stderr.decode().strip())
     return wrap
 
@@ -127,9 +129,12 @@ def pytest_runtest_makereport(item, call):
     report = yield
     error = call.excinfo and call.excinfo.value
     lacks_program = isinstance(error, FileNotFoundError) and error.filename in OPTIONAL_PROGRAMS
-    if lacks_program and not os.environ.get("REQUIRE_PROGRAMS"):
+    if lacks_program:
         report.outcome = "skipped"
         report.longrepr = (str(item.path), item.location[1], f"{error.filename} is not installed")
+    if report.skipped and os.environ.get("REQUIRE_PROGRAMS"):
+        if UNSUPPORTED not in (reason := report.longrepr[2]):
+            report.outcome, report.longrepr = "failed", f"this test must not skip: {reason}"
     item.failed = getattr(item, "failed", False) or report.failed
     return report
 

@@ -183,7 +183,7 @@ class Help(Tree):
 
 
 class Setup(Tree):
-    BOOST = "libboost1.81-dev\nlibboost1.83-dev\n"
+    BOOST = "libboost1.81-dev\nlibboost1.83-dev\nlibboost-dev\n"
 
     def test_setup_installs_the_first_alternative_package_that_is_available(self):
         self.write("missing", self.BOOST)
@@ -192,10 +192,19 @@ class Setup(Tree):
             self.assertEqual(self.call("./dev", "setup", "build")[0], 0)
             self.assertTrue(self.read("calls").endswith(f"=300 {chosen}\n"), self.read("calls"))
 
-    def test_an_installed_alternative_is_enough(self):
-        self.write("missing", "libboost1.81-dev\n")
-        self.assertEqual(self.call("./dev", "setup", "build")[0], 0)
-        self.assertEqual(self.read("calls"), "")
+    def test_an_installed_alternative_counts_only_if_it_has_the_headers(self):
+        self.write("missing", "libboost1.81-dev\nlibboost1.83-dev\n")
+        for _ in range(2):
+            self.assertEqual(self.call("./dev", "setup", "build")[0], 0)
+            self.write("headers")
+        self.assertEqual(self.read("calls").count("=300 libboost1.81-dev\n"), 1)
+
+    def test_the_default_clang_counts_only_if_the_system_lacks_the_preferred_one(self):
+        self.write("missing", "clang-16\n")
+        for _ in range(2):
+            self.assertEqual(self.call("./dev", "setup", "tsan")[0], 0)
+            self.write("unknown", "clang-16\n")
+        self.assertRegex(self.read("calls"), r"^apt-get update -q\n.*=300 clang-16\n$")
 
     def test_a_system_without_a_package_is_pointed_to_the_container(self):
         self.write("missing", self.BOOST + "cmake\n")
@@ -380,6 +389,16 @@ class Gate(Tree):
             "4 passed, 3 failed"]))
         self.assertEqual(self.read("calls").count("quorate test ctest"), 1)
         self.assertIn("quorate-sim --gate --first 1 ", self.read("calls"))
+
+    def test_an_old_node_fails_the_browser_tests_unless_a_newer_one_can_be_fetched(self):
+        self.script("bin/node", "echo 18")
+        self.script("bin/npm", 'mkdir -p node_modules; echo "npm $1 $PATH" >>"$TREE/calls"')
+        self.hide("micromamba")
+        code, output = self.call("./dev", "test", "--all")
+        self.assertEqual((code, output.splitlines()[-2]), (1, "FAILED browser"))
+        self.script("fewer/micromamba", "")
+        self.assertEqual(self.call("./dev", "test", "--all")[0], 0)
+        self.assertIn(f"npm test {self.root}/build/node/bin:", self.read("calls"))
 
     def test_a_compiler_warning_fails_only_ci(self):
         self.write("quorate.doubtful")

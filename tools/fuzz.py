@@ -4,6 +4,7 @@
 import argparse
 import collections
 import concurrent.futures
+import functools
 import json
 import os
 import pathlib
@@ -20,9 +21,17 @@ SECONDS_FOR_INPUT = 30
 Run = collections.namedtuple("Run", "ok output processor_seconds")
 
 
+@functools.cache
+def llvm_tool(name):
+    """Returns the path of the tool that belongs to the compiler of the fuzzers."""
+    compiler = re.search(r"^CMAKE_CXX_COMPILER:\w+=(.*)", (BUILD / "CMakeCache.txt").read_text(),
+                         re.MULTILINE)[1]
+    return pathlib.Path(compiler).resolve().with_name(name)
+
+
 def start(target, *arguments, profile=os.devnull):
     environment = {**os.environ, "LLVM_PROFILE_FILE": str(profile),
-                   "ASAN_SYMBOLIZER_PATH": "/usr/lib/llvm-16/bin/llvm-symbolizer",
+                   "ASAN_SYMBOLIZER_PATH": llvm_tool("llvm-symbolizer"),
                    "UBSAN_OPTIONS": "print_stacktrace=1",
                    **({"QUORATE_FUZZ": target} if target else {})}
     with subprocess.Popen([PROGRAM, *arguments], cwd=ROOT, env=environment, text=True,
@@ -68,9 +77,10 @@ def print_coverage(targets):
     for target, profile in zip(targets, profiles):
         start(target, corpus_of(target), "-runs=0", profile=profile)
     merged = BUILD / "all.profdata"
-    subprocess.run(["llvm-profdata-16", "merge", "-o", merged, *profiles], check=True)
-    report = subprocess.run(["llvm-cov-16", "export", "-summary-only", f"-instr-profile={merged}",
-                             PROGRAM], check=True, capture_output=True).stdout
+    subprocess.run([llvm_tool("llvm-profdata"), "merge", "-o", merged, *profiles], check=True)
+    report = subprocess.run([llvm_tool("llvm-cov"), "export", "-summary-only",
+                             f"-instr-profile={merged}", PROGRAM],
+                            check=True, capture_output=True).stdout
     covered, lines = collections.Counter(), collections.Counter()
     for file in json.loads(report)["data"][0]["files"]:
         folder = re.search(r"\b(?:src|programs)/(.+)/[^/]+$", file["filename"])

@@ -30,6 +30,8 @@ jobs:
             ~/.cache/quorate
           key: gate-${{ github.sha }}
           restore-keys: gate-
+      - name: micromamba, which fetches the versions of Redis that the tests compare with
+        uses: mamba-org/setup-micromamba@v2
       - run: ./dev test --all
 
   package:

@@ -34,7 +34,7 @@ def small_disks(tmp_path):
     for place in mounted:
         subprocess.run(["umount", "--lazy", str(place)], timeout=30, check=True)
     if len(mounted) < len(places):
-        pytest.skip(f"no file system may be mounted here (root can): {done.stderr.strip()}")
+        pytest.skip(f"unsupported here: cannot mount (root can): {done.stderr.strip()}")
 
 
 def fill(place):

@@ -190,7 +190,7 @@ def slow_cluster(directory, keep):
                  "tbf", "rate", "100mbit", "burst", "64kb", "latency", "50ms"],
                 capture_output=True, text=True, timeout=30, check=False)
             if made.returncode != 0:
-                pytest.skip(f"no slow network can be made here: {made.stderr.strip()}")
+                pytest.skip(f"unsupported here: cannot slow the network: {made.stderr.strip()}")
         with Cluster(directory, network=network, settings=scaled_timeouts()) as started:
             yield started.start()
             keep(started)

@@ -169,12 +169,20 @@ class RedisProcess:
         self.process.send_signal(signal.SIGCONT)
 
 
+def redis_7_0():
+    return conda("redis-server=7.0.12") / "bin/redis-server"
+
+
 def redis_7_4():
     return conda("redis-server=7.4.7") / "bin/redis-server"
 
 
 def redis_8_8():
     return conda("redis-server=8.8.0") / "bin/redis-server"
+
+
+def valkey_9_1():
+    return conda("valkey-server=9.1.0") / "bin/valkey-server"
 
 
 class OneRedis:
@@ -198,8 +206,7 @@ class ReplicatedValkey:
     name = "Valkey"
 
     def __init__(self, directory):
-        start = functools.partial(RedisProcess, directory,
-                                  program=conda("valkey-server=9.1.0") / "bin/valkey-server")
+        start = functools.partial(RedisProcess, directory, program=valkey_9_1())
         safe = ['save ""', "appendonly yes", "appendfsync always", "repl-diskless-sync-delay 0",
                 "min-replicas-to-write 1", "min-replicas-max-lag 1"]
         first = start(safe)

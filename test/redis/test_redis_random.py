@@ -13,7 +13,7 @@ from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
 from redis_random import (ONE_GROUP, Comparison, Connection, encoded, load_families, real_redis,
                           version_at)
-from redis_servers import connect, redis_7_4, redis_8_8
+from redis_servers import connect, redis_7_0, redis_7_4, redis_8_8
 
 
 @pytest.fixture(scope="module")
@@ -24,13 +24,22 @@ def ports(tmp_path_factory):
         cluster.wait_healthy()  # also compares the replicas
 
 
+@pytest.fixture(scope="module")
+def ports_7_0(ports, tmp_path_factory):
+    if version_at(ports[1])[:2] == (7, 0):
+        yield ports
+        return
+    if not shutil.which("micromamba"):
+        pytest.skip("Redis 7.0 cannot be fetched without micromamba")
+    with real_redis(tmp_path_factory.mktemp("redis"), redis_7_0()) as port:
+        yield ports[0], port
+
+
 @pytest.mark.parametrize("family", [*load_families((7, 0))[0], "all"])
-def test_random_commands_agree_with_redis(ports, family, rounds):
+def test_random_commands_agree_with_redis(ports_7_0, family, rounds):
     """CI runs one round of each family, which is about a thousand commands."""
-    if version_at(ports[1])[:2] != (7, 0):
-        pytest.skip("the system's Redis is not 7.0, whose encodings and digits these steps expect")
     names = None if family == "all" else [family]
-    Comparison(ports, random.getrandbits(32), names).run(rounds(50_000))
+    Comparison(ports_7_0, random.getrandbits(32), names).run(rounds(50_000))
 
 
 @pytest.fixture(scope="module")

@@ -81,7 +81,7 @@ def test_the_binary_code_size_is_within_tolerance_of_the_baseline():
              platform.machine())
     comparable = ("release", recorded["compiler"], recorded["architecture"])
     if build != comparable:
-        pytest.skip(f"{FILE} has the size of the build {comparable}, but this is {build}")
+        pytest.skip(f"unsupported here: {FILE} describes the build {comparable}, not {build}")
     size = int(re.search(r"^\.text +(\d+)", output_of("size", "-A", BINARY), re.M)[1])
     growth = size / recorded.getint("bytes") - 1
     assert abs(growth) <= CODE_TOLERANCE, (

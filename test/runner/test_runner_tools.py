@@ -43,7 +43,7 @@ def node(tmp_path_factory):
 def remote(project, node, tmp_path):
     """The project on two workers that do not see its folder."""
     if os.geteuid() != 0:
-        pytest.skip("only root can hide a folder from the workers")
+        pytest.skip("unsupported here: only root can hide a folder from the workers")
     project.environment["QUORATE_NODES"] = nodes_of(node)
     with Fleet(node, tmp_path, 2, "--cpu", "1").hide(tmp_path / "hidden") as project.fleet:
         yield project

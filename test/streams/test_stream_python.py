@@ -434,7 +434,7 @@ def test_a_python_function_inherits_no_secrets_or_descriptors_from_its_worker(tm
 
 def test_a_function_cannot_read_the_memory_of_its_job(tmp_path):
     if ctypes.CDLL(None).syscall(444, None, ctypes.c_long(0), 1) < 2:
-        pytest.skip("the kernel has no Landlock")
+        pytest.skip("unsupported here: the kernel has no Landlock")
     done = run(tmp_path, NUMBERS.format(1) + function(
         "f(x BIGINT) RETURNS INT", "os.mkdir('d'); os.rename('job.sql', 'd/moved'); "
         "open(f'/proc/{os.getppid()}/mem', 'rb')") + "SELECT f(n) FROM t")

@@ -82,8 +82,8 @@ class Network:
         except OSError as error:
             self._remove()
             if os.geteuid() != 0:
-                pytest.skip(f"only root can make network namespaces: {error}")
-            pytest.skip(f"no network namespaces may be made here: {error}")
+                pytest.skip(f"unsupported here: only root can make network namespaces: {error}")
+            pytest.skip(f"unsupported here: cannot make network namespaces: {error}")
         return self
 
     def __exit__(self, *_):
