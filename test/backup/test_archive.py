@@ -14,6 +14,7 @@ import pytest
 from cluster import BINARY, STEADY, Cluster
 from machine import Machine, build
 from test_backup import contents, http_to, nodes_of, run
+from waiting import wait_until
 
 
 def follow(cluster, directory, *flags, environment=None):
@@ -27,13 +28,6 @@ def catch_up(cluster, directory, *flags):
     done = run(cluster, "backup", "follow", str(directory), "--once", *flags)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout.decode()
-
-
-def wait_for(look, seconds=60):
-    end = time.monotonic() + seconds
-    while not look():
-        assert time.monotonic() < end, "it did not come"
-        time.sleep(0.05)
 
 
 def write(http, method, path, **more):
@@ -56,7 +50,7 @@ def moment(cluster):
             return write(http, "GET", "/cluster/backup/position")["at_ms"]
         # The clocks of the leaders may differ a little.
         at_ms = now() + 20
-        wait_for(lambda: now() > at_ms + 20)
+        wait_until(lambda: now() > at_ms + 20)
     return f"@{at_ms // 1000}.{at_ms % 1000:03}"
 
 
@@ -99,7 +93,7 @@ def wait_until_archived(cluster, archive, at):
     def is_there():
         said = run(cluster, "backup", "verify", str(archive), "--json").stdout.splitlines()
         return said and json.loads(said[-1])["to_ms"] >= float(at[1:]) * 1000
-    wait_for(is_there)
+    wait_until(is_there)
 
 
 def first_writes(http):
@@ -134,7 +128,7 @@ def test_point_in_time_restore_survives_archiver_and_leader_kills(source, direct
         first_writes(http)
         archiver = follow(source, archive)
         try:
-            wait_for(lambda: list(archive.glob("base-*.qb")))
+            wait_until(lambda: list(archive.glob("base-*.qb")))
             moments = [(moment(source), state(source))]
             archiver.send_signal(signal.SIGKILL)
             archiver.wait()
@@ -225,8 +219,8 @@ def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(director
             node.kill()
         overwrite_through_snapshots(source.start(), 8)
         assert "base" not in catch_up(source, archive)
-        wait_for(lambda: all(metric(node, "quorate_backup_log_bytes") == 0
-                             for node in source.running()))
+        wait_until(lambda: all(metric(node, "quorate_backup_log_bytes") == 0
+                               for node in source.running()))
         assert run(source, "backup", "forget", name).returncode == 0
         assert run(source, "backup", "forget", name).returncode == 1
         overwrite_through_snapshots(source, 8)
@@ -247,12 +241,12 @@ def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_p
         run(source, "kv", "put", "{one}a", "between")
         between = moment(source)
         overwrite_through_snapshots(source, 12)
-        wait_for(lambda: metric(node, "quorate_backup_log_drops_total") > 0)
+        wait_until(lambda: metric(node, "quorate_backup_log_drops_total") > 0)
         assert "storage.backup_log_max is exceeded" in node.log_text()
         assert b"no longer has all the log" in run(source, "cluster", "status").stdout
         done = run(source, "backup", "follow", str(archive), "--once")
         assert done.returncode == 1 and b"gap" in done.stderr and b"base:" in done.stdout, done
-        wait_for(lambda: metric(node, "quorate_archive_gap_seconds") > 0)
+        wait_until(lambda: metric(node, "quorate_archive_gap_seconds") > 0)
         after = moment(source)
         catch_up(source, archive)
         verified = run(source, "backup", "verify", str(archive))
@@ -347,7 +341,7 @@ def small_disk(tmp_path):
     place.mkdir()
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8M", "tmpfs", str(place)],
                       stderr=subprocess.DEVNULL, check=False).returncode != 0:
-        pytest.skip("this user cannot mount a file system")
+        pytest.skip("unsupported here: this user cannot mount a file system")
     yield place
     subprocess.run(["umount", str(place)], check=True)
 
@@ -395,13 +389,14 @@ def test_entries_are_fetched_again_after_a_failed_sync(source, directory, tmp_pa
         archiver = follow(source, archive, environment=place.environment)
         try:
             wait_for_word(archiver, b"base")
-            time.sleep(1.5)  # its first changes are synced
+            wait_until_archived(source, archive, moment(source))
             machine.make_syncs_fail()
             last = max(archive.glob("log-*"))
             durable = last.stat().st_size
             write(http, "PUT", "/v1/kv/during", content=b"1")
             wait_for_word(archiver, b"waiting")
-            time.sleep(1.5)  # the archiver has read the sizes of its files
+            changed = archive.stat().st_mtime_ns
+            wait_until(lambda: archive.stat().st_mtime_ns > changed)  # it has tried a new file
             os.truncate(last, durable)  # simulates a power failure: only synced data is left
             machine.make_syncs_fail(False)
             wait_for_word(archiver, b"following")
@@ -454,7 +449,7 @@ def test_an_archive_refuses_a_second_archiver_and_a_second_cluster(source, direc
         first_writes(http)
     archiver = follow(source, archive)
     try:
-        wait_for(lambda: list(archive.glob("base-*.qb")))
+        wait_until(lambda: list(archive.glob("base-*.qb")))
         second = run(source, "backup", "follow", str(archive), "--once")
         assert second.returncode == 1 and b"another archiver" in second.stderr
     finally:
@@ -474,7 +469,7 @@ def test_a_restore_can_preserve_the_remaining_ttls(source, directory, tmp_path):
         write(http, "PUT", "/v1/kv/ends?ttl=4s", content=b"1")
         at = moment(source)
         catch_up(source, archive)
-        wait_for(lambda: http.get("/v1/kv/ends").status_code == 404)
+        wait_until(lambda: http.get("/v1/kv/ends").status_code == 404)
         catch_up(source, archive)
     kept = restored(f"{directory}/kept", archive, "--at", at)["default"]
     assert kept == {"lasts": ("1", True)}

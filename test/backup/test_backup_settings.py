@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import time
 
 import httpx
 import pytest
@@ -11,6 +10,7 @@ import redis
 
 from cluster import BINARY, Cluster
 from test_backup import SHAPES
+from waiting import wait_until
 
 ROOT = "r" * 48
 
@@ -35,17 +35,10 @@ def http_to(node, **who):
     return httpx.Client(base_url=f"http://127.0.0.1:{node.http}", timeout=30, **who)
 
 
-def wait_for(look, seconds=60):
-    end = time.monotonic() + seconds
-    while not look():
-        assert time.monotonic() < end, "it did not come"
-        time.sleep(0.05)
-
-
 def started(cluster):
     node = cluster.nodes[1]
     node.start()
-    wait_for(node.ready)
+    wait_until(node.ready)
     return node
 
 
@@ -69,7 +62,7 @@ def test_users_and_tokens_log_in_after_a_restore(directory, tmp_path, settings, 
             token = http.post("/access/tokens", json=made).json()["token"]
             listed = [http.get(f"/access/{kind}").json() for kind in ("users", "tokens")]
             assert "hash" not in json.dumps(listed)
-        wait_for(lambda: http_to(node, auth=("ada", "correct horse battery")).get(
+        wait_until(lambda: http_to(node, auth=("ada", "correct horse battery")).get(
             "/access/self").is_success)
         refused = run(node, "backup", path, token=token)
         assert refused.returncode == 1 and "admin" in refused.stderr, refused
@@ -84,7 +77,7 @@ def test_users_and_tokens_log_in_after_a_restore(directory, tmp_path, settings, 
         with http_to(node) as http:
             assert [http.get(f"/access/{kind}").json() for kind in ("users", "tokens")] == listed
         ada = http_to(node, auth=("ada", "correct horse battery"))
-        wait_for(lambda: ada.put("/v1/kv/app%2F1?keyspace=orders", content=b"1").is_success)
+        wait_until(lambda: ada.put("/v1/kv/app%2F1?keyspace=orders", content=b"1").is_success)
         assert ada.get("/v1/kv/other?keyspace=orders").status_code == 403
         assert http_to(node, auth=("ada", "wrong")).get("/access/self").status_code == 401
         ci = http_to(node, headers={"Authorization": f"Bearer {token}"})

@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from cluster import BINARY, Cluster, free_port
-from test_archive import wait_for
 from test_backup import contents, http_to, nodes_of
+from waiting import wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
@@ -42,7 +42,7 @@ def test_a_backup_is_encrypted_uploaded_and_restored(directory, tmp_path):
             with Cluster(f"{directory}/source") as source, http_to(source.start()) as http:
                 for number in range(24):  # enough for an upload in several parts
                     assert http.put(f"/v1/kv/{number}", content=os.urandom(1 << 20)).is_success
-                wait_for(lambda: shell("rclone mkdir s3:backups", source).returncode == 0)
+                wait_until(lambda: shell("rclone mkdir s3:backups", source).returncode == 0)
                 keys = "age-keygen -o backup.key; age-keygen -y backup.key > backup.pub"
                 assert shell(f"{keys}; {upload}; {check}", source).returncode == 0
                 with Cluster(f"{directory}/target", count=1) as target:

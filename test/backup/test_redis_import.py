@@ -12,14 +12,11 @@ import subprocess
 import pytest
 
 from cluster import BINARY, STEADY, Cluster, free_port
-from redis_servers import RedisProcess
-from test_archive import wait_for
+from redis_servers import RedisProcess, valkey_9_1
 from test_backup import run
 from test_redis_moving import (FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send,
                                writing)
-
-# Debian's Redis is too old for fields with TTLs. `./dev bench` installs these servers.
-NEWER = shutil.which("valkey-server")
+from waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -115,17 +112,17 @@ def test_mirroring_one_redis_cluster_shard_keeps_the_keys_of_other_shards(ours, 
     with real_redis(tmp_path, "--cluster-enabled", "yes", "--cluster-port", str(free_port()),
                     "--cluster-require-full-coverage", "no") as old:
         send(old, "CLUSTER ADDSLOTSRANGE 0 8191")
-        wait_for(lambda: b"cluster_state:ok" in send(old, "CLUSTER INFO")[0])
+        wait_until(lambda: b"cluster_state:ok" in send(old, "CLUSTER INFO")[0])
         send(old, "SET bar 1")
         send(ours.nodes[1].resp, "SET foo elsewhere", "SET {bar}gone 1")
         assert run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--mirror").returncode == 0
     assert sorted(send(ours.nodes[1].resp, "KEYS *")[0]) == [b"bar", b"foo"]
 
 
-@pytest.mark.skipif(not NEWER, reason="it needs valkey-server 9 or later")
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="it needs micromamba to fetch Valkey")
 def test_the_ttls_of_hash_fields_are_copied_or_reported_as_unsupported(ours, tmp_path):
     port = ours.nodes[1].resp
-    server = RedisProcess(tmp_path, ['save ""'], program=NEWER)
+    server = RedisProcess(tmp_path, ['save ""'], program=valkey_9_1())
     try:
         send(server.resp, "HSET small a 1 b 2", f"HPEXPIREAT small {FAR} FIELDS 1 b", "HSET no a 1",
              ("HSET", "large", *range(6_000)), f"HPEXPIREAT large {FAR} FIELDS 2 0 5998")
@@ -166,7 +163,7 @@ def test_a_continuous_import_has_all_changes_when_it_ends(ours, tmp_path, event)
         writers.enter_context(writing(old, random_writes))
         with following(ours, old) as finish:
             send(old, "SET marker 1")
-            wait_for(lambda: send(ours.nodes[1].resp, "GET marker") == [b"1"])
+            wait_until(lambda: send(ours.nodes[1].resp, "GET marker") == [b"1"])
             writers.close()
             # Redis reports none of these changes as the change of a key.
             send(old, "XACK stream busy 4-0", "XGROUP SETID stream idle 0", "FUNCTION FLUSH", event)

@@ -15,9 +15,10 @@ import redis
 
 from cluster import BINARY, GROUPS, STEADY, Cluster, free_port
 from redis_random import ONE_GROUP, load_families, random_commands, run_all
-from test_archive import catch_up, follow, moment, wait_for, wait_until_archived
+from test_archive import catch_up, follow, moment, wait_until_archived
 from test_backup import SHAPES, http_to, run
 from test_guide import ROOT, run_commands
+from waiting import wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
@@ -50,7 +51,7 @@ def real_redis(directory, *flags):
     with subprocess.Popen(words, executable=shutil.which("redis-check-rdb"),
                           stdout=subprocess.DEVNULL) as server:
         try:
-            wait_for(answers)
+            wait_until(answers)
             yield port
         finally:
             server.terminate()
@@ -197,12 +198,12 @@ def test_an_import_overwrites_only_on_request_and_reports_skipped_keys(ours, tmp
 
 def test_an_import_fails_if_a_source_key_changes_while_it_is_copied(ours, tmp_path):
     with real_redis(tmp_path) as old, writing(old, lambda n: [("HINCRBY", "busy", "n", 1)]):
-        wait_for(lambda: send(old, "EXISTS busy") == [1])
+        wait_until(lambda: send(old, "EXISTS busy") == [1])
 
         def differs():
             done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--force")
             return done.returncode == 1 and b"'busy': its contents differ" in done.stderr
-        wait_for(differs)
+        wait_until(differs)
 
 
 def test_one_database_moves_into_a_keyspace_by_tls_and_with_a_password(ours, tmp_path):
@@ -299,7 +300,7 @@ def test_a_redis_database_is_listed_as_a_keyspace_once_it_has_keys(ours):
                     if "database" in each]
     assert run(ours, "kv", "put", "a", "1", "--keyspace", "db12").returncode == 0
     assert send(ours.nodes[1].resp, "EXISTS a", "SELECT 12", "GET a") == [0, b"OK", b"1"]
-    wait_for(lambda: listed() == ["db12"])
+    wait_until(lambda: listed() == ["db12"])
     for words in (["create", "db1"], ["drop", "db12"], ["change", "db15", "--keys-max", "1"]):
         assert b"is a database" in run(ours, "keyspace", *words).stderr
     for name in ("db0", "db16", "db01"):
@@ -316,7 +317,7 @@ def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands
     grant = {"service": "kv", "scope": "default", "prefix": "app/", "rights": ["read", "write"]}
     with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.nodes[1].start()
-        wait_for(cluster.nodes[1].ready)
+        wait_until(cluster.nodes[1].ready)
         with http_to(cluster) as http:
             made = http.post("/access/tokens", headers={"Authorization": "Bearer " + "r" * 48},
                              json={"name": "app", "ttl": "1h", "grants": [grant]})
@@ -391,7 +392,7 @@ def test_data_backed_up_under_load_matches_redis_after_the_same_commands(directo
 
         def advance():
             begin = int(send(port, "GET {w}step")[0] or 0)
-            wait_for(lambda: int(send(port, "GET {w}step")[0] or 0) > begin + 30)
+            wait_until(lambda: int(send(port, "GET {w}step")[0] or 0) > begin + 30)
             return begin
 
         send(port, *MOVING, *every_kind())
@@ -400,7 +401,7 @@ def test_data_backed_up_under_load_matches_redis_after_the_same_commands(directo
             assert run(source, "backup", str(file)).returncode == 0
             with follow(source, archive) as archiver:
                 try:
-                    wait_for(lambda: list(archive.glob("base-*.qb")))
+                    wait_until(lambda: list(archive.glob("base-*.qb")))
                     advance()
                     least, at, most = advance(), moment(source), advance()
                     wait_until_archived(source, archive, at)

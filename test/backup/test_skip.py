@@ -16,6 +16,7 @@ from test_archive import catch_up
 from test_backup import run
 from test_long_commands import (ONE_PARTITION, client_of, metrics_of, record_crashes, restart,
                                 sent, skip_file, wait_for_line)
+from waiting import wait_until
 
 # A start reads a whole log segment into memory, which must fit below the limit of limit_memory().
 SETTINGS = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
@@ -118,9 +119,9 @@ def test_a_rebuilt_replica_does_not_apply_a_skipped_command_that_is_still_in_the
     shutil.rmtree(rebuilt.data)
     rebuilt.start()
     three.wait(lambda: "" if rebuilt.status() else "it does not respond")
-    time.sleep(3)
+    wait_until(lambda: 'quorate_node_retries_total{work="snapshot"}' in metrics_of(others[0]))
+    time.sleep(3)  # the replica must not catch up in the meantime
     assert increment(others[0]) == 1
-    assert 'quorate_node_retries_total{work="snapshot"}' in metrics_of(others[0])
     assert rebuilt.status()["groups"][1]["applied"] < int(number.split("-")[1])
     for node in others:
         (node.data / "hidden").rename(node.data / "snapshots")

@@ -11,6 +11,7 @@ import redis
 
 from cluster import BINARY, STEADY, Cluster
 from locking import nodes_of, quorate
+from waiting import wait_for_blocked_clients
 
 
 @pytest.fixture(scope="module")
@@ -177,7 +178,7 @@ def test_the_command_line_waits_for_the_client_that_loads_a_key(shared):
     assert first.returncode == 1, first
     with subprocess.Popen([BINARY, "cache", "load", "default", "by-command", "--node",
                            nodes_of(shared)[1]], stdout=subprocess.PIPE, text=True) as second:
-        time.sleep(0.5)
+        wait_for_blocked_clients(shared.nodes.values(), 1)
         assert second.poll() is None
         stored = quorate_cache(shared, "store", "default", "by-command", "x", "--load",
                                first.stdout.strip())

@@ -12,6 +12,7 @@ import redis
 
 from cluster import GROUPS, Cluster, free_port
 from locking import nodes_of, quorate
+from waiting import wait_until
 
 # The checker in Debian's redis-tools is the Redis server, if it is called by that name.
 REDIS = shutil.which("redis-check-rdb")
@@ -68,15 +69,6 @@ def server(tmp_path):
     made = RedisServer(tmp_path).start()
     yield made
     made.kill()
-
-
-def eventually(check, seconds=60):
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        if check():
-            return
-        time.sleep(0.05)
-    assert check()
 
 
 def test_a_region_without_a_backing_store_is_coherent_on_all_nodes(shared):
@@ -213,7 +205,9 @@ def test_cached_values_are_served_while_the_backing_redis_is_down(shared, server
     cache.put("known", "1")
     assert [one.get("known") for one in each] == [b"1"] * len(each)
     server.kill()
-    time.sleep(0.3)
+    # A node may not have noticed yet that its connection is closed.
+    wait_until(lambda: all(node.client().get("/v1/caches/outage/unknown").status == 503
+                           for node in shared.nodes.values()))
     for node in shared.nodes.values():
         client = node.client()
         for refused in (client.put("/v1/caches/outage/known", b"2"),
@@ -221,7 +215,7 @@ def test_cached_values_are_served_while_the_backing_redis_is_down(shared, server
             assert refused.status == 503 and b"Redis server at 127.0.0.1" in refused.body
         assert client.get("/v1/caches/outage/known").body == b"1"
     server.start()
-    eventually(lambda: cache.put("known", "3"))
+    wait_until(lambda: cache.put("known", "3"))
     assert [one.get("known") for one in each] == [b"3"] * len(each)
 
 
@@ -235,10 +229,10 @@ def test_write_back_saves_values_after_a_delay(shared, server):
     early = client.get("count"), sum(node["modified"] for node in cache.stats()["nodes"])
     if time.monotonic() - begun < 0.9:
         assert early == (None, 1)
-    eventually(lambda: client.get("count") == b"49")
-    eventually(lambda: sum(node["modified"] for node in cache.stats()["nodes"]) == 0)
+    wait_until(lambda: client.get("count") == b"49")
+    wait_until(lambda: sum(node["modified"] for node in cache.stats()["nodes"]) == 0)
     assert cache.delete("count") == 1 and cache.get("count") is None
-    eventually(lambda: client.get("count") is None)
+    wait_until(lambda: client.get("count") is None)
 
 
 def test_a_graceful_stop_flushes_dirty_values(tmp_path):
@@ -262,7 +256,7 @@ def test_a_leadership_transfer_flushes_dirty_values(shared):
         target = next(node for node in shared.nodes.values() if node is not leader)
         answer = leader.client(30).post("/cluster/transfer", {"group": group, "to": target.number})
         assert answer.ok, answer
-        eventually(lambda: shared.leader(group) is not leader)
+        wait_until(lambda: shared.leader(group) is not leader)
     assert cache.get_many(values) == values
     shared.wait_settled()  # leaders move back to their preferred nodes
 

@@ -11,6 +11,7 @@ import pytest
 
 from cluster import BINARY, STEADY, Cluster
 from locking import nodes_of, quorate
+from waiting import wait_for_blocked_clients
 
 from quorate import aio  # locking.py sets sys.path  # isort: skip
 
@@ -134,7 +135,7 @@ def test_the_async_client_sends_and_consumes_messages(shared):
     async def work():
         async with aio.Queue("aio", nodes_of(shared), timeout=30) as queue:
             waiting = asyncio.create_task(queue.receive(wait=30))
-            await asyncio.sleep(0.1)
+            await asyncio.to_thread(wait_for_blocked_clients, shared.nodes.values(), 1)
             assert await queue.send("first", key="k", headers={"a": "b"})
             message, = await waiting
             assert (message.text, message.key, message.headers) == ("first", b"k", {"a": "b"})

@@ -14,6 +14,7 @@ import time
 
 import pytest
 
+from waiting import wait_until
 PACKAGE = pathlib.Path(__file__).resolve().parents[2] / "clients/python"
 sys.path.insert(0, str(PACKAGE))
 
@@ -92,9 +93,7 @@ def test_keys_are_found_through_an_index(shared):
         db.put_many({f"p/{n}": json.dumps({"user": {"age": n % 7}}) for n in range(50)})
         assert db.create_index("ages", "user.age") is True
         assert db.create_index("ages", "user.age") is False
-        end = time.monotonic() + 30
-        while [each["state"] for each in db.indexes()] != ["ready"] and time.monotonic() < end:
-            time.sleep(0.05)
+        wait_until(lambda: [each["state"] for each in db.indexes()] == ["ready"])
         found = [item.key.decode() for item in db.find("ages", equals=3, page=3)]
         assert found == sorted(f"p/{n}" for n in range(3, 50, 7))
         ages = [json.loads(item.value)["user"]["age"]
@@ -325,10 +324,7 @@ def test_a_deposed_leader_changes_nothing(shared):
         db.put("fences/k", "next", fence=held)
         with pytest.raises(quorate.PreconditionFailed):
             db.put("fences/k", "late", fence=fence)
-        end = time.monotonic() + 30
-        while election.is_leader:  # the session notices at its next renewal
-            assert time.monotonic() < end
-            time.sleep(0.05)
+        wait_until(lambda: not election.is_leader)  # the session notices at its next renewal
         with pytest.raises(quorate.LeaseLost, match="took the lock"):
             db.put("fences/k", "late", fence=election)
         for wrong in ("fences/leader", ("fences/leader",), ("fences/leader", None), 7):

@@ -8,7 +8,6 @@ import fnmatch
 import json
 import pathlib
 import re
-import time
 
 import httpx
 import pytest
@@ -16,6 +15,7 @@ import redis
 
 from cluster import STEADY, Cluster
 from locking import nodes_of, quorate
+from waiting import wait_until
 
 from quorate import aio, calls, streams  # locking.py sets sys.path  # isort: skip
 
@@ -68,8 +68,7 @@ def keys(db, _):
     assert db.get("n").text == "30" and db.get_many(["a"])[0].text == "1"
     assert [item.key for item in db.scan(page=2)] == [b"a", b"b", b"n"]
     assert db.create_index("ages", "age") and names(db.indexes(), "index") == ["ages"]
-    while db.indexes()[0]["state"] != "ready":
-        time.sleep(0.05)
+    wait_until(lambda: db.indexes()[0]["state"] == "ready")
     assert not list(db.find("ages", above=17)) and db.drop_index("ages")
     assert db.txn(then=[{"op": "put", "key": "t", "value": "1"}]).succeeded
     assert db.delete("n") and db.delete_many(["a"]) == 1 and db.delete_prefix("b") == 1

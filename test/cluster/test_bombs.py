@@ -19,6 +19,7 @@ from bystander import Bystanders
 from cluster import STEADY, Cluster
 from stopwatch import Stopwatch, slowness
 from test_overload import changes_of_leaders, command
+from waiting import wait_until, wait_until_read
 
 BIG = 8 << 20
 # The memory limit allows for a few large values, their history, and 256 MiB of unread responses per
@@ -279,7 +280,7 @@ def watched(open_watch):
     def send(cluster):
         node = cluster.running()[0]
         links = [open_watch(node) for _ in range(100)]
-        time.sleep(0.5)
+        wait_until_read(links[0].getpeername()[1])
         for _ in range(2):
             resp(node, ("SET", "{t}big", "y" * BIG))
         time.sleep(SECONDS)
@@ -539,10 +540,7 @@ def test_a_node_low_on_memory_refuses_only_writes_that_add_data(directory, keep)
         assert client.post("/v1/locks/a/acquire", {"owner": "me", "lease": "10s"}).ok
         for gone in range(at):
             assert client.call("DELETE", f"/v1/kv/big{gone}").ok
-        until = time.monotonic() + 30
-        while not client.put("/v1/kv/small", "x").ok:
-            assert time.monotonic() < until
-            time.sleep(0.1)
+        wait_until(lambda: client.put("/v1/kv/small", "x").ok)
         keep(made)
 
 

@@ -19,6 +19,7 @@ from redis_random import Connection, encoded
 from test_bombs import most_resident, resident
 from test_redis_attacks import (BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX, longest_block,
                                 loop_seconds)
+from waiting import wait_until_read
 
 pytestmark = pytest.mark.soak
 SCENARIOS = {}
@@ -243,7 +244,7 @@ def blocked_pops_on_thousands_of_keys_that_time_out_together(api):
                  for _ in range(100)]
         for link in links:
             link.sendall(request[:-1])
-        time.sleep(1)
+        wait_until_read(api.node.resp)
         for link in links:
             link.sendall(request[-1:])
         time.sleep(1.5)

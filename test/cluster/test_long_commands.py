@@ -22,6 +22,7 @@ import redis
 from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
 from test_dangerous import ROOT, secured, token_of
 from test_formats import crc32c
+from waiting import wait_until_read
 
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 # Long enough for a node to report the command, and for the test to react.
@@ -268,7 +269,7 @@ def test_a_read_does_not_wait_for_all_slow_reads_of_other_clients(directory, kee
             before = slow_reads()
             for _ in range(count):
                 stack.enter_context(sent(node, b"ZINTERCARD 200" + b" z" * 200 + b"\r\n"))
-            time.sleep(0.2)
+            wait_until_read(node.resp)
             assert client.zcard("z") == 20_000
             assert slow_reads() - before <= 3
         keep(cluster)
@@ -297,7 +298,7 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
         for connection in flood:
             answered.register(connection, select.POLLIN)
             connection.sendall(b"ZINTERCARD 2 z z\r\n")
-        time.sleep(0.2)
+        wait_until_read(node.resp)
         # With users, even the same command overtakes.
         assert (client.zintercard(2, ["z", "z"]) if has_users else client.zcard("z")) == members
         assert len(answered.poll(0)) < count * 3 / 4
@@ -334,7 +335,8 @@ def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_pa
         follower = next(node for node in nodes if " long_command " not in node.log_text())
         answered = select.poll()
         for token in [flooder] * count + [other]:
-            time.sleep(0.2 if token == other else 0)
+            if token == other:
+                wait_until_read(follower.http)
             connection = stack.enter_context(socket.create_connection(("127.0.0.1", follower.http)))
             answered.register(connection, select.POLLIN)
             connection.sendall(request_of(token))
@@ -379,10 +381,10 @@ def test_no_response_is_dropped_if_a_follower_is_slower_than_its_leader(three):
         leader.pause()
         for connection in connections:
             connection.sendall(b"GET key\r\n")
-        time.sleep(0.2)
+        wait_until_read(follower.resp)
         follower.pause()
         leader.resume()
-        time.sleep(0.5)
+        time.sleep(0.5)  # the fault: the follower does not read the responses
         follower.resume()
         for connection in connections:
             assert connection.recv(9, socket.MSG_WAITALL) == b"$500000\r\n"
@@ -527,7 +529,7 @@ def test_a_node_is_not_ready_after_a_script_times_out_behind_other_users_scripts
                 request = f'AUTH {token}\r\nEVAL_RO "while true do end" 0\r\n'
                 stack.enter_context(sent(node, request.encode()))
                 wait_for_line(cluster, node, " long_command ")
-            time.sleep(0.2)
+            wait_until_read(node.resp)
             connection = redis.Connection(port=node.resp, password=own, socket_timeout=60)
             connection.send_command("EVAL_RO", "return 1", 0)
             with pytest.raises(redis.RedisError):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Processes that are suspended for longer than a lease, and resume without noticing."""
-import threading
+import contextlib
+import http.client
 import time
 
 import pytest
@@ -35,18 +36,15 @@ def test_a_leader_that_resumes_after_a_pause_serves_no_stale_read(cluster, round
         other = next(n for n in cluster.running() if n is not leader)
         assert other.client().put(key, "old").ok
         leader.pause()
+        asker = http.client.HTTPConnection("127.0.0.1", leader.http, timeout=120)
         try:
-            answers = []
-            asked = threading.Thread(
-                target=lambda at=leader, k=key: answers.append(at.client(120).get(k)))
-            asked.start()
-            time.sleep(0.6)
+            asker.request("GET", key)
             assert other.client(10).insist("PUT", key, "new").ok
         finally:
             leader.resume()
-        asked.join(130)
-        assert answers, "the read was never answered"
-        assert answers[0].body == b"new" or not answers[0].ok, answers[0]
+        with contextlib.closing(asker):
+            response = asker.getresponse()
+            assert response.read() == b"new" or response.status != 200
         cluster.wait_healthy()
 
 

@@ -20,6 +20,7 @@ from redis_random import Connection, encoded
 from test_dangerous import ROOT, secured
 from test_long_commands import record_crashes
 from test_redis_attacks import examples_of_all_commands, expand
+from waiting import wait_for_blocked_clients, wait_until, wait_until_read
 
 PASSWORD = "a long password"
 BASIC = httpx.BasicAuth("ann", PASSWORD)._auth_header
@@ -119,7 +120,7 @@ def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
         ("POST /api/lock/acquire", '{"resource_id":"c","client_id":"3","lock_type":"shared"}'),
         ("POST /v1/locks/b/acquire", '{"owner":"two","wait":"60s"}'),
         ("POST /v1/caches/default/load", '{"key":"b","wait":"60s"}'))]
-    time.sleep(1)
+    wait_for_blocked_clients([node], len(waits), {"Authorization": f"Bearer {ROOT}"})
     set_grants(node, grants)
     time.sleep(A_FEW_SECONDS)
     for name in "a", "b", "c":
@@ -242,7 +243,8 @@ def commands_that_succeed(stack, node):
             link = send_resp(stack, node)
             link.sendall(encoded([expand(example, 1)]))
             links[link] = b"|".join(name).decode()
-    time.sleep(1)
+    wait_until_read(node.resp)
+    time.sleep(1)  # a command that must be refused gets the time to succeed
     succeeded = set()
     for link, name in links.items():
         link.setblocking(False)
@@ -337,7 +339,6 @@ def test_a_read_only_user_can_block_in_xread_on_thousands_of_streams(node):
     assert time.monotonic() - begun >= 0.5
     with concurrent.futures.ThreadPoolExecutor() as pool:
         reading = pool.submit(reader.xread, streams, block=50_000)
-        while not reading.done() and not root.info("clients")["blocked_clients"]:
-            time.sleep(0.01)
+        wait_until(lambda: reading.done() or root.info("clients")["blocked_clients"])
         root.xadd("s7", {"field": "value"}, "1-1")
         assert reading.result() == [[b"s7", [(b"1-1", {b"field": b"value"})]]]

@@ -16,6 +16,7 @@ from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
 from cluster import BINARY, Cluster
+from waiting import wait_until
 
 PASSWORD = "correct horse battery"
 
@@ -67,13 +68,6 @@ def basic(user, password):
 
 def bearer(token):
     return {"Authorization": "Bearer " + token}
-
-
-def wait_for(check, seconds=60):
-    end = time.monotonic() + seconds
-    while not check():
-        assert time.monotonic() < end, "it did not come to be in time"
-        time.sleep(0.05)
 
 
 def trusting(authority, certificate=None):
@@ -180,8 +174,8 @@ def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certifica
         for node in cluster.nodes.values():
             node.start()
         known = trusting(ours, ours)
-        wait_for(lambda: all(ask(node, "GET", "/readyz", context=known)[0] == 200
-                             for node in cluster.nodes.values()))
+        wait_until(lambda: all(ask(node, "GET", "/readyz", context=known)[0] == 200
+                               for node in cluster.nodes.values()))
         first, last = cluster.nodes[1], cluster.nodes[3]
         assert ask(first, "PUT", "/v1/kv/a", b"1", context=known)[0] == 200
         assert ask(last, "GET", "/v1/kv/a", context=known) == (200, b"1")
@@ -213,11 +207,11 @@ def revoke_and_look_back(first, last, token):
     watch = link.getresponse()
     assert json.loads(watch.readline())["type"] == "ready"
     assert ask(first, "DELETE", "/access/tokens/ci", headers=root)[0] == 200
-    wait_for(lambda: ask(last, "GET", "/v1/kv/app/1", headers=token)[0] == 401)
+    wait_until(lambda: ask(last, "GET", "/v1/kv/app/1", headers=token)[0] == 401)
     end = json.loads(watch.read().splitlines()[-1])  # the stream ends by itself
     assert end["error"]["code"] == "permission_denied"
     head = json.loads(ask(last, "GET", "/access/audit", headers=root)[1])
-    wait_for(lambda: quorate("audit", "verify", str(last.data / "audit.log")).returncode == 0)
+    wait_until(lambda: quorate("audit", "verify", str(last.data / "audit.log")).returncode == 0)
     changes = (last.data / "audit.log").read_text()
     log = (last.data / "audit_rejected.log").read_text()
     assert head["chain"] in changes and '"caller":"ada"' not in changes
@@ -318,8 +312,8 @@ def test_access_control_admits_only_authorized_users(directory, root_token):
     with Cluster(directory, settings=settings) as cluster:
         for node in cluster.nodes.values():
             node.start()
-        wait_for(lambda: all(ask(node, "GET", "/readyz")[0] == 200
-                             for node in cluster.nodes.values()))
+        wait_until(lambda: all(ask(node, "GET", "/readyz")[0] == 200
+                               for node in cluster.nodes.values()))
         first, last = cluster.nodes[1], cluster.nodes[3]
         user = {"password": PASSWORD, "grants": [
             {"service": "kv", "scope": "default", "prefix": "app/", "rights": ["read", "write"]},
@@ -335,8 +329,8 @@ def test_access_control_admits_only_authorized_users(directory, root_token):
                          f"@{root_token}")
         assert re.search(r"^ci  until \d{4}-\d\d-\d\dT[0-9:]{8}Z$", listed.stdout, re.M), listed
         ada = basic("ada", PASSWORD)
-        wait_for(lambda: all(ask(node, "GET", "/access/self", headers=who)[0] == 200
-                             for node in (first, last) for who in (ada, token)))
+        wait_until(lambda: all(ask(node, "GET", "/access/self", headers=who)[0] == 200
+                               for node in (first, last) for who in (ada, token)))
 
         many = json.dumps({"items": [{"key": "app/1", "value": "1"}, {"key": "b", "value": "2"}]})
         scan, everything = (json.dumps({"prefix": prefix}) for prefix in ("app/", "ap"))
@@ -391,7 +385,7 @@ def test_revoking_a_users_rights_affects_its_open_connections(directory, root_to
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.nodes[1]
         node.start()
-        wait_for(lambda: ask(node, "GET", "/readyz")[0] == 200)
+        wait_until(lambda: ask(node, "GET", "/readyz")[0] == 200)
 
         def set_user(password, prefix):
             grants = [{"service": "kv", "prefix": prefix, "rights": ["read", "write"]}]
@@ -411,7 +405,7 @@ def test_revoking_a_users_rights_affects_its_open_connections(directory, root_to
         tracking = connect("HELLO 3\r\nCLIENT TRACKING ON BCAST PREFIX app/")
         assert idle.readline() == b"+PONG\r\n"
         assert b"+OK\r\n" in iter(tracking.readline, b"")
-        wait_for(lambda: admin.info("clients")["blocked_clients"] == 1)
+        wait_until(lambda: admin.info("clients")["blocked_clients"] == 1)
         if change == "removed":
             assert ask(node, "DELETE", "/access/users/ada", headers=root)[0] == 200
         else:
@@ -432,7 +426,7 @@ def test_a_grant_may_name_any_service(directory, root_token):
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.nodes[1]
         node.start()
-        wait_for(lambda: ask(node, "GET", "/readyz")[0] == 200)
+        wait_until(lambda: ask(node, "GET", "/readyz")[0] == 200)
         services = json.loads(ask(node, "GET", "/access/self", headers=root)[1])["services"]
         assert {"kv", "lock", "queue", "cache", "task", "stream"} <= set(services)
 
@@ -454,7 +448,7 @@ def test_the_lock_command_reports_missing_rights_on_the_owner_name(directory, ro
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.nodes[1]
         node.start()
-        wait_for(lambda: ask(node, "GET", "/readyz")[0] == 200)
+        wait_until(lambda: ask(node, "GET", "/readyz")[0] == 200)
         there = ["--node", f"127.0.0.1:{node.http}", "--token"]
         token = quorate("token", "create", "ci", "--grant", "writer:lock:ci/", *there,
                         f"@{root_token}").stdout.strip()

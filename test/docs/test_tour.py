@@ -13,6 +13,7 @@ import time
 import pytest
 
 from cluster import BINARY, Cluster
+from waiting import wait_until
 
 WITHIN = 180
 
@@ -121,10 +122,7 @@ def test_the_tour_opens_the_console_on_a_desktop(place, tmp_path_factory):
     browser.chmod(0o755)
     terminal = Terminal({**place, "DISPLAY": ":0", "PATH": f"{folder}:{place['PATH']}"})
     page = re.search(r"live at (http://\S+)\.\s", terminal.until("$ quorate cluster status"))[1]
-    end = time.monotonic() + WITHIN
-    while not opened.exists() and time.monotonic() < end:
-        time.sleep(0.05)
-    assert opened.read_text().strip() == page
+    assert wait_until(lambda: opened.exists() and opened.read_text(), WITHIN).strip() == page
     terminal.type(b"q\n")
     assert terminal.end() == 0
 

@@ -15,6 +15,7 @@ import redis
 
 from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
+from waiting import wait_for_blocked_clients
 
 from quorate import aio, calls  # locking.py sets sys.path  # isort: skip
 
@@ -212,7 +213,7 @@ def test_a_consumer_waiting_at_any_node_gets_a_message_at_once(shared, timed):
 
         waiter = threading.Thread(target=consume)
         waiter.start()
-        time.sleep(0.5)
+        wait_for_blocked_clients([node], 1)
         with queue_of(shared, "waited") as queue:
             sent = time.monotonic()
             queue.send(str(number))
@@ -281,7 +282,7 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
         got = []
         waiter = threading.Thread(target=lambda: got.extend(queue.receive(wait=60)))
         waiter.start()
-        time.sleep(0.5)
+        wait_for_blocked_clients(shared.nodes.values(), 1)
         with queue_of(shared, "parts") as other:
             other.send("late", key="k7")
         waiter.join(60)

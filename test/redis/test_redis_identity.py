@@ -156,7 +156,8 @@ def test_one_address_with_tls_survives_the_loss_of_any_node(tmp_path, keep):
             wait(lambda node=node: client.set(f"without{node.number}", 1), "no failover")
             node.start()
             nodes.wait_healthy()
-            time.sleep(2)  # HAProxy checks a failed node every second
+            wait(lambda: (log := (nodes.directory / "haproxy.log").read_text()).count(" is UP")
+                 >= log.count(" is DOWN"), "HAProxy does not use the node again")
             clients = [client, *(nodes.connect("ada", "lovelace") for _ in range(3))]
             assert len({each.info("server")["run_id"] for each in clients}) == 1
         cursor, keys = None, []

@@ -8,6 +8,7 @@ import redis
 
 from cluster import STEADY, Cluster
 from redis_random import real_redis
+from waiting import wait_until
 
 MIB = 1 << 20
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
@@ -224,7 +225,9 @@ def test_a_write_succeeds_at_once_after_the_limit_was_raised(directory):
         client = connect(cluster.start().nodes[1].resp)
         write_mebibytes(client, "key", 2)
         client.execute_command("CONFIG", "SET", "maxmemory", "1mb")
-        time.sleep(0.5)  # all nodes report their shortage
+        for other in [connect(node.resp) for node in cluster.running()]:
+            wait_until(lambda at=other: reply_to(at, "APPEND", "grows", "x") == "OOM")
+        time.sleep(0.5)  # several heartbeat intervals: the nodes exchange their shortages
         client.execute_command("CONFIG", "SET", "maxmemory", "100mb")
         assert reply_to(client, "SET", "new", "value") == b"OK"
 

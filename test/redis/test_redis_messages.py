@@ -285,7 +285,8 @@ def test_subscriptions_need_no_log_writes_when_idle_and_expire_with_their_node(s
 
     def commits():
         return [group["commit"] for group in steady.nodes[1].status()["groups"][1:GROUPS + 1]]
-    time.sleep(1)
+    until(steady, sender, "pubsub numsub idle", ["idle", 3])
+    steady.wait_healthy()
     before = commits()
     time.sleep(12)
     assert commits() == before
@@ -444,7 +445,7 @@ def test_sentinel_clients_fail_over_when_the_master_is_killed(directory, keep, t
         # Without a majority, a node reports no master, even if it was the leader of an idle group.
         leader, (follower,) = home_leader(cluster)
         last, victim = (leader, follower) if the_last_leads else (follower, leader)
-        time.sleep(2 if the_last_leads else 0)
+        time.sleep(2 if the_last_leads else 0)  # without requests, the group becomes idle
         victim.kill()
         until(cluster, Link(last, port=last.sentinel), "sentinel get-master-addr-by-name mymaster",
               None)

@@ -16,6 +16,7 @@ from cluster import BINARY, Cluster
 from runner import Project, outcomes
 from stopwatch import Stopwatch
 from test_runner import VERDICTS, program  # noqa: F401  (a fixture)
+from waiting import wait_until
 from workers import Fleet, nodes_of, processes_with
 
 PYTEST = """
@@ -203,7 +204,7 @@ def test_nothing_is_submitted_after_a_batch_was_refused(project):
 def distant(shared, tmp_path):
     """A project whose folder is hidden from its workers."""
     if os.geteuid() != 0:
-        pytest.skip("only root can hide a folder from the workers")
+        pytest.skip("unsupported here: only root can hide a folder from the workers")
     hidden = tmp_path / "hidden"
     made = Project(hidden / "project")
     made.folder.mkdir(parents=True)
@@ -259,17 +260,11 @@ def test_sigint_stops_the_tests_on_all_workers(project):
     project.write("tests", "".join(f"sleep {98760 + n}\n" for n in range(6)))
     running = subprocess.Popen([BINARY, "test", "list", "tests"], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE, text=True)
-    deadline = time.monotonic() + 120
-    while not processes_with("sleep\x009876"):
-        assert time.monotonic() < deadline, "no test begins"
-        time.sleep(0.05)
+    wait_until(lambda: processes_with("sleep\x009876"), 120)
     running.send_signal(signal.SIGINT)
     output = running.communicate(timeout=60)[0]
     assert running.returncode == 130 and "quorate test rerun" in output
-    deadline = time.monotonic() + 60
-    while processes_with("sleep\x009876"):
-        assert time.monotonic() < deadline, "tests still run"
-        time.sleep(0.1)
+    wait_until(lambda: not processes_with("sleep\x009876"))
 
 
 def test_processes_that_tests_leave_behind_end_with_the_run(project, tmp_path):
@@ -289,10 +284,8 @@ def test_a_rerun_includes_the_files_that_an_interrupted_run_had_not_collected(pr
     project.write("test_c.py", "def test_c(): pass\n")
     running = subprocess.Popen([BINARY, "test", "pytest", "--lazy"], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE, text=True)
-    ended, deadline = project.fleet.ended_tasks(), time.monotonic() + 120
-    while project.fleet.ended_tasks() == ended:
-        assert time.monotonic() < deadline, "the first file does not run"
-        time.sleep(0.05)
+    ended = project.fleet.ended_tasks()
+    wait_until(lambda: project.fleet.ended_tasks() > ended, 120)
     running.send_signal(signal.SIGINT)
     assert "1 of 3 ran" in running.communicate(timeout=60)[0] and running.returncode == 130
     project.write("go", "")
@@ -315,10 +308,7 @@ def test_sigint_stops_the_client_promptly_when_the_cluster_is_down(
             running = subprocess.Popen([BINARY, *command], cwd=project.folder,
                                        env=project.environment, stdout=subprocess.PIPE,
                                        stderr=subprocess.STDOUT, text=True)
-            deadline = time.monotonic() + 120
-            while not fleet.get("/v1/workers")["workers"][0]["running"]:
-                assert time.monotonic() < deadline, "the task does not begin"
-                time.sleep(0.05)
+            wait_until(lambda: fleet.get("/v1/workers")["workers"][0]["running"], 120)
             for node in cluster.nodes.values():
                 node.kill()
             time.sleep(0.5)

@@ -14,6 +14,7 @@ import pytest
 from cluster import BINARY
 from runner import Project, outcomes
 from stopwatch import Stopwatch
+from waiting import wait_until
 
 PROGRAM = """
 #include <gtest/gtest.h>
@@ -193,15 +194,11 @@ def test_an_interrupt_stops_the_tests(project, first, interrupts, timed):
     project.write("tests", "".join(f"{first}; mkdir begun{n}; sleep 30\n" for n in (1, 2, 3)))
     terminal = Terminal(project, "list", "tests", "-j2")
     terminal.read_until("begun2; sleep 30")
-    deadline = time.monotonic() + 120
-    while len(list(project.folder.glob("begun*"))) < 2:
-        assert time.monotonic() < deadline, "the tests do not begin"
-        time.sleep(0.05)
+    wait_until(lambda: len(list(project.folder.glob("begun*"))) >= 2, 120)
     with Stopwatch() as watch:
         os.kill(terminal.pid, signal.SIGINT)
         terminal.read_until("Stopping 2 tests. Press Ctrl-C again to kill them.")
         if interrupts == 2:
-            time.sleep(0.2)
             os.kill(terminal.pid, signal.SIGINT)
         assert terminal.wait() == 130
     assert not timed or watch.seconds < 2.5, "the second one does not wait for the grace"

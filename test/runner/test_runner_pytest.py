@@ -3,12 +3,12 @@
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 
 from cluster import BINARY
 from runner import Project, outcomes
+from waiting import wait_until
 
 PYTHON = ("--python", sys.executable)
 
@@ -112,10 +112,7 @@ def test_a_run_stopped_during_collection_is_not_reported_as_an_empty_suite(proje
                                env=project.environment, stdout=subprocess.PIPE,
                                stderr=subprocess.STDOUT, text=True)
     if not flags:
-        deadline = time.monotonic() + 120
-        while not (project.folder / "begun").exists():
-            assert time.monotonic() < deadline, "pytest does not begin"
-            time.sleep(0.05)
+        wait_until(lambda: (project.folder / "begun").exists(), 120)
         running.send_signal(signal.SIGINT)
     output = running.communicate(timeout=60)[0]
     assert running.returncode == code, output

@@ -10,6 +10,7 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
+from waiting import wait_until
 
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
@@ -78,14 +79,6 @@ def quorate(cluster, *words):
 def status(cluster, job):
     done = quorate(cluster, "status", job, "--json")
     return json.loads(done.stdout) if done.returncode == 0 else {"state": "unknown"}
-
-
-def wait_until(condition, within=60):
-    deadline = time.monotonic() + within
-    while not (seen := condition()):
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
-    return seen
 
 
 def wait_for(cluster, job, state, within=120):
@@ -283,6 +276,7 @@ def test_a_full_queue_applies_backpressure_to_a_job(tmp_path, directory, keep, s
             running = subprocess.Popen([BINARY, "stream", "run", "--cluster",
                                         f"127.0.0.1:{node.resp}", "--checkpoints",
                                         tmp_path / "state", job])
+            wait_until(lambda: client.execute_command("QUEUE.INFO", "few")["waiting"])
             time.sleep(seconds)  # 15 s is longer than a client retries a call
             found = []
             deadline = time.monotonic() + 60

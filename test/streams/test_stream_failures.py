@@ -13,6 +13,7 @@ from cluster import BINARY, Cluster
 from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, pytestmark, quorate, status,
                                  undisturbed, wait_for, wait_until)
 from test_stream_jobs import produce, submit
+from waiting import wait_until
 
 assert pytestmark  # skips these tests if the stream engine is not built
 
@@ -99,14 +100,16 @@ def test_a_stale_job_process_cannot_corrupt_the_output_file_of_its_successor(
             send(pids, signal.SIGSTOP.value)
             workers.start()
             wait_until(lambda at=attempt: status(cluster, "bids").get("attempt", 0) > at)
-            time.sleep(0.5)
+            seen = status(cluster, "bids")["checkpoint"]
+            wait_until(lambda at=seen: status(cluster, "bids")["checkpoint"] > at)
             # Resume only the job. Its worker would kill it, so the worker stays suspended.
             suspended.append(pids)
             send(pids[1:], signal.SIGCONT.value)
         wait_for(cluster, "bids", "finished")
         for pids in suspended:
             send(pids, signal.SIGCONT.value)
-        time.sleep(1)
+            # The stale job ends. The worker's other child is a spare process, which stays.
+            wait_until(lambda at=pids: not all(pathlib.Path(f"/proc/{pid}").exists() for pid in at))
         assert sorted((tmp_path / "out.json").read_text().splitlines()) == expected
         keep(cluster)
 
@@ -233,7 +236,8 @@ def test_a_stale_job_process_cannot_consume_the_messages_of_its_successor(
         workers.start()
         submit(cluster, tmp_path, "clicks", CLICKS, "--interval", "8s")
         wait_until(lambda: status(cluster, "clicks")["state"] == "running")
-        time.sleep(3)  # the job polls the queue, even while it is being created
+        # The job polls the queue, even while it is being created.
+        wait_until(lambda: "cmdstat_queue.consume" in client.info("commandstats"))
         client.execute_command("QUEUE.SET", "clicks", "PARTITIONS", partitions)
         produce(client, "clicks", clicks(0, 1_000))
         # The job would learn that it was replaced only at its next checkpoint, after 8 s.

@@ -16,6 +16,7 @@ import pytest
 
 from cluster import BINARY, Cluster
 from proxy import Proxy
+from waiting import wait_until
 from workers import Fleet, processes_with
 
 
@@ -29,13 +30,6 @@ def shared(tmp_path_factory):
 def fleet(shared, tmp_path):
     with Fleet(shared, tmp_path, 2) as made:
         yield made
-
-
-def wait_until(look, what, within=60.0):
-    deadline = time.monotonic() + within
-    while not look():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.05)
 
 
 def test_a_remote_command_behaves_like_a_local_one(fleet, tmp_path):
@@ -106,7 +100,7 @@ def test_an_interrupt_ends_the_command(fleet, tmp_path, timed):
     running.send_signal(signal.SIGINT)
     assert running.wait(20) == 130
     assert not timed or time.monotonic() - began < 5
-    wait_until(lambda: not processes_with(mark), "the command still runs")
+    wait_until(lambda: not processes_with(mark))
 
 
 class Unheard(Proxy):
@@ -226,7 +220,7 @@ def test_a_cancelled_task_keeps_its_lock_until_its_process_has_ended(fleet, tmp_
              for command in (slow, f"mkdir {held}")]
     client = fleet.cluster.nodes[1].client()
     assert client.post("/v1/runs/locked/tasks", {"last": True, "tasks": tasks}).ok
-    wait_until(held.exists, "the first task has not begun")
+    wait_until(held.exists)
     assert client.post("/v1/runs/locked/cancel", {"tasks": [1]}).ok
     assert fleet.get("/v1/runs/locked/end?wait=20s")["ended"]
     assert [task["verdict"] for task in fleet.get("/v1/runs/locked/tasks")["tasks"]] == [
@@ -251,7 +245,7 @@ def test_a_worker_that_is_told_to_stop_finishes_its_tasks(shared, tmp_path):
         assert running.stdout.readline() == "go\n"
         worker = fleet.workers[0]
         worker.process.send_signal(signal.SIGTERM)
-        wait_until(lambda: "finishing 1 running" in worker.log.read_text(), "it was not told")
+        wait_until(lambda: "finishing 1 running" in worker.log.read_text())
         told.touch()
         assert running.stdout.readline() == "done\n"
         seen.touch()
@@ -316,7 +310,7 @@ def test_a_killed_worker_leaves_no_process_and_its_task_runs_elsewhere(fleet, tm
               f"mkdir {tmp_path}/first 2>/dev/null && sleep 1000; echo end")
     running = fleet.start_exec("--", "sh", "-c", script)
     first = running.stdout.readline().strip()
-    wait_until(lambda: processes_with(mark), "it has not started")
+    wait_until(lambda: processes_with(mark))
     next(each for each in fleet.workers if each.name == first).kill()
     wait_until(lambda: not any(f"QUORATE_WORKER={first}" in environment_of(pid)
                                for pid in processes_with(mark)),
@@ -332,7 +326,7 @@ def test_the_client_gets_the_output_tail_from_the_cluster_if_the_worker_dies(fle
     ended = fleet.ended_tasks()
     running = fleet.start_exec("--", "seq", "3000000")
     assert os.read(running.stdout.fileno(), 2) == b"1\n"
-    wait_until(lambda: fleet.ended_tasks() > ended, "the command does not end")
+    wait_until(lambda: fleet.ended_tasks() > ended)
     for worker in fleet.workers:
         worker.kill()
     output, errors = running.communicate(timeout=60)
@@ -347,7 +341,7 @@ def test_a_worker_that_is_told_to_stop_delivers_the_output_first(fleet):
     ended = fleet.ended_tasks()
     running = fleet.start_exec("--", "seq", "3000000")
     assert os.read(running.stdout.fileno(), 2) == b"1\n"
-    wait_until(lambda: fleet.ended_tasks() > ended, "the command does not end")
+    wait_until(lambda: fleet.ended_tasks() > ended)
     for worker in fleet.workers:
         worker.process.send_signal(signal.SIGTERM)
     read = []  # read slowly but steadily: the worker disconnects a stalled reader
@@ -356,7 +350,7 @@ def test_a_worker_that_is_told_to_stop_delivers_the_output_first(fleet):
         read.append(os.read(running.stdout.fileno(), 1 << 16).decode())
         return not fleet.get("/v1/workers")["workers"]
 
-    wait_until(have_left, "the workers do not leave")
+    wait_until(have_left)
     output, errors = running.communicate(timeout=60)
     output = "".join(read) + output
     assert (running.returncode, errors) == (0, "")
@@ -384,7 +378,7 @@ def test_a_result_survives_the_death_of_its_worker(shared, tmp_path):
         node.pause()
         away.touch()
         journal = fleet.workers[0].directory / fleet.workers[0].name / "journal"
-        wait_until(lambda: '"verdict":"failed"' in journal.read_text(), "it keeps no result")
+        wait_until(lambda: '"verdict":"failed"' in journal.read_text())
         fleet.workers[0].kill()
         node.resume()
         fleet.workers[0].start()
@@ -393,16 +387,25 @@ def test_a_result_survives_the_death_of_its_worker(shared, tmp_path):
 
 
 def test_work_continues_when_the_only_seed_node_is_down(cluster, tmp_path):
+    def status_requests():
+        page = given.client(30).get("/metrics").body.decode()
+        return int(re.search(r'_requests_total{route="[^"]*/cluster/status",status="2xx"} (\d+)',
+                             page)[1])
+
     given, other, _ = cluster.nodes.values()
+    gone, before = tmp_path / "gone", status_requests()
     fleet = Fleet(cluster, tmp_path, 1)
     command = fleet.workers[0].command
     command[command.index("--node") + 1] = f"127.0.0.1:{given.http}"
     fleet.environment["QUORATE_NODES"] = f"127.0.0.1:{given.http}"
     with fleet:
-        running = fleet.start_exec("--", "sh", "-c", "echo go; sleep 9; echo end")
+        running = fleet.start_exec("--", "sh", "-c",
+                                   f"echo go; until [ -e {gone} ]; do sleep 0.05; done; echo end")
         assert running.stdout.readline() == "go\n"
-        time.sleep(4)  # the worker and the client learn the addresses of the other nodes
+        # The worker and the client each ask for the addresses of the other nodes.
+        wait_until(lambda: status_requests() >= before + 2)
         given.kill()
+        gone.touch()
         fleet.environment["QUORATE_NODES"] = f"127.0.0.1:{other.http}"
         assert fleet.exec("--", "echo", "next").stdout == "next\n"
         output, errors = running.communicate(timeout=30)
