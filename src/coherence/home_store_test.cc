@@ -41,7 +41,7 @@ class HomeStoreTest : public ::testing::Test {
     std::map<uint32_t, RegionStats> all;
     store.add_stats(all);
     uint64_t entries = 0;
-    for (const auto& [number, region] : all) {
+    for (const auto& [id, region] : all) {
       entries += region.entries;
     }
     EXPECT_EQ(store.entry_count(), entries);

@@ -23,7 +23,7 @@ constexpr double kBytesPerGigabyte = 1 << 30;
 constexpr std::string_view kMilliSuffix = "_milli";
 constexpr double kNumberMax = 1e6;
 
-// What a worker has, or what a task needs. Its views point into the request and into `names`.
+// The resources of a worker, or the needs of a task. The views point into the request and `names`.
 struct Resources {
   // A worker's number is rounded down, and a task's up, so that no match is due to rounding.
   void add(std::string_view name, double value, bool is_need) {

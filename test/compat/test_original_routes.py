@@ -342,7 +342,8 @@ def test_d_matches_numeric_requirements_with_what_a_worker_has_registered(steady
     for name, capabilities in workers.items():
         post(d.client, "/api/workers/register", worker_id=name, host="h", port=9000,
              capabilities=capabilities)
-    task = d.submit(requirements={"hardware": ["cuda"], "min_memory_gb": 8, "min_cuda_compute": 8.6})
+    task = d.submit(requirements={"hardware": ["cuda"], "min_memory_gb": 8,
+                                  "min_cuda_compute": 8.6})
     assert [d.run_next(name) for name in workers] == [None] * 4 + [task]
     task = d.submit(requirements={"min_memory_gb": 8})
     assert [d.run_next(name) for name in ("bare", "small", "old")] == [None, None, task]

@@ -85,7 +85,7 @@ def test_flushdb_leaves_other_databases_and_keyspaces_alone(steady):
     assert pipeline.set("a", 1).flushdb(True).set("b", 2).keys().execute()[-1] == [b"b"]
 
 
-def test_transactions_watches_tracking_readers_and_cached_copies_notice_a_flush(steady):
+def test_a_flush_reaches_transactions_watches_tracking_readers_and_cached_copies(steady):
     node, other = steady.followers()
     client = connect(node)
     client.set("key", "value")

@@ -520,9 +520,8 @@ std::string SchedulerIndex::debug_string() const {
     for (const auto& [key, queue] : run.wait_queues) {
       for (const auto& [avoided_worker, sorted_tasks] : queue) {
         text.append(key).append(avoided_worker);
-        for (const TaskSortKey& sort_key : sorted_tasks) {
-          add(sort_key.inverted_priority, sort_key.has_estimate, sort_key.inverted_duration,
-              sort_key.task.value());
+        for (const auto& [priority, has_estimate, duration, task] : sorted_tasks) {
+          add(priority, has_estimate, duration, task.value());
         }
       }
     }
