@@ -216,13 +216,22 @@ Status touch_many(const Call& call) {
     RETURN_IF_ERROR(verb::check(commands.back()));
   }
   const auto results = std::make_shared<MergedObject>();
+  const auto failure = std::make_shared<Status>(Status::success());
   for (const kv::Touch& command : commands) {
-    const auto write = [name = std::string(command.key)](const auto& result, JsonWriter& json) {
-      json.field(name, result.ok() ? "ok" : info_of(result.status().code()).name);
+    const auto write = [failure, name = std::string(command.key)](const auto& result,
+                                                                  JsonWriter& json) {
+      if (result.ok() || result.status().code() == Code::kNotFound) {
+        json.field(name, result.ok() ? "ok" : "not_found");
+      } else {
+        *failure = result.status();
+      }
     };
     call.backend.kv.write(command, write_options(call), results->add(write));
   }
-  results->finish([call](std::string_view data) {
+  results->finish([call, failure](std::string_view data) {
+    if (!failure->ok()) {
+      return call.fail(*failure);
+    }
     call.send([&](JsonWriter& json) { json.field("status", "ok").key("data").raw(data); });
   });
   return Status::success();
