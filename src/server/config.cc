@@ -697,6 +697,11 @@ std::vector<std::string> environment_warnings(const std::vector<std::string>& va
   for (const ConfigKeySpec& key : config_keys()) {
     names.push_back(env_variable_of(key.name));
   }
+  // The common prefix would make all short names resemble each other.
+  std::vector<std::string_view> suffixes;
+  for (const std::string_view name : names) {
+    suffixes.push_back(name.substr(kEnvPrefix.size()));
+  }
   std::vector<std::string> warnings;
   for (const std::string& variable : variables) {
     if (!variable.starts_with(kEnvPrefix) ||
@@ -705,10 +710,10 @@ std::vector<std::string> environment_warnings(const std::vector<std::string>& va
     }
     // Warn only about a name that resembles a setting. Other programs may set variables with our
     // prefix, as Kubernetes does for a service named quorate.
-    const std::string suggestion(closest_match(variable, {names.begin(), names.end()}));
-    if (!suggestion.empty()) {
-      warnings.push_back("the variable " + variable + " is ignored; did you mean " + suggestion +
-                         "?");
+    const std::string_view match = closest_match(variable.substr(kEnvPrefix.size()), suffixes);
+    if (!match.empty()) {
+      warnings.push_back("the variable " + variable + " is ignored; did you mean " +
+                         std::string(kEnvPrefix) + std::string(match) + "?");
     }
   }
   return warnings;
