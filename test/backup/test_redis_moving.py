@@ -188,7 +188,7 @@ def test_an_import_overwrites_only_on_request_and_reports_skipped_keys(ours, tmp
         large = b"x" * (3 << 20)
         send(old, ("SET", "long", large * 3), ("SET", "k" * 5_000, 1), ("SET", "", 1),
              ("RPUSH", "part", "fine", large, large * 4), ("RPUSH", "heavy", *[large] * 6))
-        done = run(ours, "kv", "import", url, "--force", "--json")
+        done = run(ours, "kv", "import", url, "--force", "--json", "--timeout", "60s")
         assert done.returncode == 1 and json.loads(done.stdout)["failed"] == 4, done
         assert all(name in done.stderr for name in (b"'long'", b"'part'", b"'kkk", b"''"))
         assert send(port, "LRANGE a 0 -1", "EXISTS part", "LLEN heavy", "SELECT 2", "GET b") == [

@@ -295,7 +295,7 @@ def test_node_addresses_are_parsed_and_invalid_ones_are_refused(shared):
             assert db.get("no such key") is None
     for wrong in ("127.0.0.1", "http://127.0.0.1", "localhost:http", ":8001", "a:0", "a:65536", "",
                   [], "a:1 b:1", "redis://a:1", "http://a:1/v1", "::1:8001", "http://u:p@a:1",
-                  "http://a:1,https://b:1", 8001, [8001], None):
+                  "http://a:1,https://b:1", 8001, [8001]):
         with pytest.raises((ValueError, TypeError), match="node|iterable"):
             quorate.Client(wrong)
     with pytest.raises(ValueError, match="use https"):

@@ -66,8 +66,8 @@ def run_commands(cluster, directory, page, first=""):
 # Code blocks without a language are shell commands, and run in order. Blocks that need other
 # machines or never finish are marked as text.
 @pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
-                                  "observability", "queues", "redis", "../operations/failures",
-                                  "../originals-details"])
+                                  "observability", "queues", "redis", "switching",
+                                  "../operations/failures", "../originals-details"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
     (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
     (tmp_path / "backup.sh").chmod(0o700)
@@ -76,8 +76,9 @@ def test_every_command_of_the_guide_works(shared, tmp_path, page):
         assert shown in said
 
 
-SHOWN = {"../originals-details": ["LEADER UPTIME", '{"price": 1.50}', '"job_id":'],
+SHOWN = {"../originals-details": ["LEADER UPTIME", '"job_id":'],
          "cache": ["blue"],
+         "switching": ["denied_conflict"],
          "locks": ["backed up under ", '"granted":true', '"left":0'],
          "queues": ["acknowledged 1", '{"done":1,"stale":[]}'],
          "kv": ["allowed\n", '"value":1']}

@@ -101,7 +101,7 @@ def test_a_few_old_messages_pin_neither_disk_nor_descriptors(directory, rounds, 
             return sum(bool(re.search(r"/spill/\d", os.path.realpath(path))) for path in paths)
 
         def spill_bytes():
-            return sum(path.stat().st_blocks * 512 for path in (node.data / "spill").iterdir())
+            return sum(path.stat().st_blocks * 512 for path in node.data.glob("spill/*"))
 
         large = b"x" * 62_500
         for _ in range(rounds):

@@ -241,7 +241,7 @@ def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
 @pytest.mark.parametrize("text, error", [
     ('[keyspace.a]\nevicton = "allkeys-lru"', "no key 'evicton'"),
     ('[keyspace.a]\neviction = "lru"', "'eviction' must be"),
-    ('[keyspace.a]\nbytes_max = "1GB"', "must be a size"),
+    ('[keyspace.a]\nbytes_max = "much"', "must be a size"),
     ("[keyspace.a]\n[keyspace.a]", "appears twice"),
     ("[keyspace.db1]", "is a database"),
     ("[users.a]", "a section must be"),

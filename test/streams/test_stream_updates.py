@@ -116,8 +116,11 @@ def test_values_of_all_types_round_trip_through_the_state(tmp_path):
               "n::HUGEINT << 70, union_value(u := n), CASE WHEN n > 1 THEN {'e': [n]} END, "
               "('\\x00\\xFF' || n)::BLOB, n > 1, NULL, 'b'::ENUM('a', 'b'), -0.0::DOUBLE")
     query = f"FROM (SELECT n, {values} FROM a) ORDER BY n % 4, n DESC LIMIT 6"
-    live, complete = (engine(tmp_path, table(options=f"rows_per_second = {rate}") + query, "run")
-                      for rate in (200, 0))
+    # On a slow machine, all rows of a fast source arrive in one batch, and none is retracted.
+    runs = (engine(tmp_path, table(options=f"rows_per_second = {rate}") + query, "run")
+            for rate in (0, 200, 20, 2))
+    complete = next(runs)
+    live = next((run for run in runs if "_deleted" in run.stdout), complete)
     assert "_deleted" in live.stdout and "_deleted" not in complete.stdout, live.stderr
     rows = collections.Counter()
     for line in live.stdout.splitlines():
