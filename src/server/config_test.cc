@@ -140,9 +140,10 @@ TEST(config, access_control_that_can_be_bypassed_causes_a_warning) {
 }
 
 TEST(config, a_misspelled_environment_variable_is_reported) {
-  EXPECT_TRUE(environment_warnings({"PATH", "QUORATE_TOKEN", "QUORATE_HTTP_LISTEN",
-                                    "QUORATE_BINARY", "QUORATE_SERVICE_HOST", "QUORATE_PORT_8001_TCP_ADDR"})
-                  .empty());
+  EXPECT_TRUE(
+      environment_warnings({"PATH", "QUORATE_TOKEN", "QUORATE_HTTP_LISTEN", "QUORATE_BINARY",
+                            "QUORATE_SERVICE_HOST", "QUORATE_PORT_8001_TCP_ADDR"})
+          .empty());
   const std::vector<std::string> doubts = environment_warnings({"QUORATE_ACCES_CONTROL"});
   ASSERT_EQ(doubts.size(), 1u);
   EXPECT_TRUE(doubts[0].ends_with("did you mean QUORATE_ACCESS_CONTROL?")) << doubts[0];
