@@ -192,7 +192,7 @@ TEST(config, an_error_names_the_setting_and_its_line) {
   const WrongRow rows[] = {
       {"node = 0", "q.conf:1: 'node' must be a whole number from 1 to 4294967295"},
       {"\n[http]\nlisten = \"x\"", "q.conf:3: 'http.listen' must be an address such as"},
-      {"[http]\nlisten = \"x:99999\"", "with a port from 0 to 65535"},
+      {"[http]\nlisten = \"x:99999\"", "with a port up to 65535"},
       {"[http]\nlitsen = \"x:1\"",
        "q.conf:2: there is no key 'http.litsen'; did you mean "
        "'http.listen'?"},
