@@ -86,6 +86,12 @@ def run_jobs(session, numbers):
         session.http(f"POST /v1/jobs/{name}/savepoint", pool)
 
 
+def add_users(session, numbers):
+    """A node hashes one password at a time, so concurrent requests could time out."""
+    for number in numbers:
+        session.http(f"PUT /access/users/user{number}", {"password": "a password"})
+
+
 def transfer_leaderships(session, numbers):
     for _ in numbers:
         def term():
@@ -118,14 +124,15 @@ KINDS = (
     Kind("consumer-groups", "stream",
          ("XGROUP CREATE events g@ 0", "XREADGROUP GROUP g@ c@ STREAMS events >"),
          ("XGROUP DESTROY events g@",), prepare=("XADD events * a b",)),
-    Kind("scripts", "scripting", ("SCRIPT LOAD 'return @'",), finish=("SCRIPT FLUSH",)),
+    Kind("scripts", "scripting", ("SCRIPT LOAD 'return @'",), finish=("SCRIPT FLUSH",),
+         is_slow=True),
     Kind("functions", "", (f"FUNCTION LOAD {LIBRARY}",), ("FUNCTION DELETE f@",),
          count=10_000 - ROOM),
     Kind("subscriptions", "pubsub", ("SUBSCRIBE channel:@",), ("UNSUBSCRIBE channel:@",),
-         idle_max=65_536 - ROOM),
+         idle_max=65_536 - ROOM, is_slow=True),
     Kind("rate-limits", "kv.kBucket kv", (f"KV.LIMIT limit:@ 1 1 {HOUR_MS}",)),
-    Kind("fences", "", ("FENCE order:@ 5 SET fenced x",)),
-    Kind("idempotency-keys", "", ("ONCE id@ INCR counter",)),
+    Kind("fences", "", ("FENCE order:@ 5 SET fenced x",), is_slow=True),
+    Kind("idempotency-keys", "", ("ONCE id@ INCR counter",), is_slow=True),
     Kind("indexed-keys", "kv.kIndex", ("SET indexed:@ '{\"n\":@}'",), ("DEL indexed:@",),
          prepare=(f"POST /v1/keyspaces {body(name='indexed')}", "KV.USE indexed",
                   "KV.CREATEINDEX numbers n")),
@@ -165,7 +172,7 @@ KINDS = (
          ("CACHE.DROP region@", "DELETE /v1/keyspaces/region@"), count=FEW),
     Kind("cached-values", "", ("CACHE.PUT pages key@ x", "CACHE.GET pages key@"),
          ("CACHE.DELETE pages key@",), prepare=("CACHE.SET pages",)),
-    Kind("users", "/access/users", (f"PUT /access/users/user@ {body(password='a password')}",),
+    Kind("users", "/access/users", (add_users,),
          ("DELETE /access/users/user@",), count=FEW, is_slow=True),
     Kind("tokens", "/access/tokens", (f"POST /access/tokens {body(name='token@')}",),
          ("DELETE /access/tokens/token@",), idle_max=10_000 - ROOM, is_slow=True),

@@ -40,6 +40,7 @@ PORTS_LOCK = threading.Lock()
 HTTP_METHODS = ("PUT", "POST", "DELETE")
 HTTP_PIPELINES = 32
 RUNS_AT_ONCE = 4
+KINDS_AT_ONCE = 3  # with more, requests time out on a busy machine
 IDLE_FIGURES = ("idle", "request")
 
 # The count of each kind is divided by `divisor`, or by `slow_divisor`.
@@ -188,7 +189,7 @@ class Subject(contextlib.ExitStack):
         super().__init__()
         self.directory, self.kinds, self.form = directory, kinds, form
 
-    def start(self, core):
+    def start(self):
         settings = {"storage.segment_bytes": f"{self.form.segment_bytes // MIB}MiB",
                     "storage.sync": "interval", "cluster.partitions": 1,
                     "http.connections_max": 100}  # which leaves the descriptors to the Redis port
@@ -196,8 +197,6 @@ class Subject(contextlib.ExitStack):
             cluster = Cluster(self.directory, self.kinds[0].nodes, settings)
         self.cluster = self.enter_context(cluster)
         self.nodes = list(self.cluster.nodes.values())
-        for node in self.nodes:
-            node.wrapper = ["taskset", "--cpu-list", str(core)]
         shim = build(self.directory)
         self.machines = [Machine(node, shim) for node in self.nodes]
         self.cluster.start()
@@ -213,8 +212,13 @@ class Subject(contextlib.ExitStack):
             if retires:
                 session.run(kind.finish, [0])
             session.client.close()  # the node would close it when its clock jumps
-        with concurrent.futures.ThreadPoolExecutor(len(self.sessions)) as pool:
+        with concurrent.futures.ThreadPoolExecutor(KINDS_AT_ONCE) as pool:
             list(pool.map(live_one, self.sessions.values()))
+
+    def pin(self, core):
+        for node in self.nodes:
+            os.sched_setaffinity(node.process.pid, {core})
+            node.wrapper = ["taskset", "--cpu-list", str(core)]
 
     def jump_clock(self, seconds):
         for machine in self.machines:
@@ -323,7 +327,7 @@ def compare(directory, name, kinds, mode, form):
           Subject(pathlib.Path(directory) / "old", kinds, form) as old):
         subjects, core = (young, old), next(CORES)
         for subject, divisor in zip(subjects, (FACTOR, 1)):
-            subject.start(core)
+            subject.start()
             subject.live(divisor, retires=mode == "retired")
         for seconds in CLOCK_JUMPS if mode == "retired" else ():
             for subject in subjects:
@@ -331,6 +335,7 @@ def compare(directory, name, kinds, mode, form):
             wait_until_quiet(subjects)
         for subject in subjects:
             subject.take_snapshots()
+            subject.pin(core)
         wait_until_quiet(subjects)
         found = compare_at_rest(subjects, form, name, mode)
         found += compare_requests(subjects, kinds, mode)

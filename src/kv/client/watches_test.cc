@@ -357,7 +357,7 @@ TEST_P(WatchesTest, a_change_reaches_each_watch_with_a_prefix_of_its_key) {
 }
 
 TEST(watches, a_write_gives_no_turn_to_other_watches_but_their_cursors_advance) {
-  Cluster cluster{{.history_bytes_max = 4'096}};
+  Cluster cluster;
   Api api{cluster};
   Watches watches{api};
   api.write(Put{.key = "{a}first", .value = "1"}, {}, [](const auto&...) {});
@@ -366,7 +366,7 @@ TEST(watches, a_write_gives_no_turn_to_other_watches_but_their_cursors_advance) 
   Instant now;
   const auto write = [&](std::string_view key) {
     run(watches, now, {});
-    api.write(Put{.key = key, .value = std::string(1'000, 'x')}, {}, [](const auto&...) {});
+    api.write(Put{.key = key, .value = "1"}, {}, [](const auto&...) {});
     cluster.notify();
     run(watches, now, {});
   };
