@@ -34,7 +34,8 @@ def verdict(comparisons):
     if failures := [f"{each.kind}, {each.mode}: {FIGURES[each.figure]}: {describe(each)}"
                     for each in comparisons if each.fails]:
         return "\n- ".join(["**FAILED**", *failures])
-    return f"**Passed: 16 times the objects raised no cost by more than {RATIO_MAX} times.**"
+    return (f"**Passed: with 16 times the objects, each cost stayed within {RATIO_MAX} times, or "
+            "within the allowed difference.**")
 
 
 def table_of(comparisons):

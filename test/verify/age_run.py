@@ -85,7 +85,8 @@ def commands_of(step, numbers):
 
 
 def http_text(method, path, body=""):
-    return f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+    headers = f"Host: 127.0.0.1\r\nContent-Length: {len(body)}"
+    return f"{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}"
 
 
 def connect(port):
