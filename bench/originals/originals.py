@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures Quorate under the loads of the five systems that it replaces. It saves the figures in
 bench/originals/results.json after each step, and then writes the tables and plots of
-docs/originals.md and docs/originals-details.md from that file. The machine should be idle.
+docs/originals-details.md from that file. The machine should be idle.
 """
 import argparse
 import contextlib
@@ -46,11 +46,16 @@ STEPS = {
     "A-reads": bench("embedded", "--only", "reads"),
     "A-synced": bench("embedded", "--only", "bare,synced"),
     "A-unsynced": bench("embedded", "--only", "unsynced"),
-    "B-services": bench("services", "--only", "nodes1,nodes3"),
+    "A-tail": bench("embedded", "--only", "tail"),
+    "B-services": bench("services", "--only", "nodes1_stage,nodes1_saturated,nodes3_stage,"
+                        "nodes3_saturated,nodes3_hits"),
+    "B-latency": bench("services", "--only", "nodes1_paced,nodes3_paced,nodes3_failure"),
     "B-scaling": bench("services", "--only", "nodes5,nodes7,nodes9"),
     "C-locust": locust_run.measure,
+    "D-operations": bench("redundancy", "--cluster-sizes", "1,3,5,7", "--runs", "1", "--only",
+                          "operations"),
     "D-coordinators": bench(
-        "redundancy", "--cluster-sizes", "1,3,5,7", "--only", "memory,operations,usage,"
+        "redundancy", "--cluster-sizes", "1,3,5,7", "--only", "memory,usage,"
         "pool_3,clients_3,clients_5,batch_3,failover,recovery_3,recovery_5"),
     "D-compaction": bench("redundancy", "--only", "compaction"),
     "D-regions": bench("regions", "--only", "r2_,r30_,r70_"),
@@ -130,13 +135,12 @@ def main():
     results = json.loads(page.RESULTS.read_text())
     names = [name for name in STEPS if name.startswith(tuple(options.only))]
     failed = [] if options.redraw else measure(results, names, options)
-    for path, text in page.pages_of(results).items():
-        path.write_text(text)
+    page.PAGE.write_text(page.text_of(results))
     plots.draw_all(page.figures_of(results), ROOT / "docs/images")
     for system in sorted({name[0] for name in names}):
         print(f"\n{system}\n{page.headlines_of(system, page.figures_of(results))}")
-    print(f"All tables are in {page.DETAILS.relative_to(ROOT)}. Check that the verdicts in "
-          f"{page.SUMMARY.relative_to(ROOT)} still hold.")
+    print(f"All tables are in {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its "
+          "overview and of README.md still hold.")
     if failed:
         sys.exit(f"bench originals: FAILED: {', '.join(failed)}; --resume repeats these steps")
 

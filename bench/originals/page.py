@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes the tables of docs/originals*.md, each between <!-- NAME --> and <!-- end -->."""
+"""Writes the tables of docs/originals-details.md, each between <!-- NAME --> and <!-- end -->."""
 import math
 import pathlib
 import re
@@ -7,8 +7,7 @@ import re
 from published import HEADLINES, TABLES
 
 RESULTS = pathlib.Path(__file__).resolve().with_name("results.json")
-SUMMARY = RESULTS.parents[2] / "docs/originals.md"
-DETAILS = SUMMARY.with_name("originals-details.md")
+PAGE = RESULTS.parents[2] / "docs/originals-details.md"
 BLOCK = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.S)
 BUSY_PERCENT = 10  # kernel threads take a few per cent for the bench's own I/O
 UNEXPLAINED = "the cause is not known"
@@ -82,20 +81,16 @@ def runs_of(results):
                      "other load, in the worst step"], lines)
 
 
-def filled(page, blocks):
-    text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
-                     page.read_text())
-    assert not blocks, f"{page.name} has no place for {list(blocks)}"
-    return text
-
-
-def pages_of(results):
-    """Returns the text of each page, by its path."""
+def text_of(results):
+    """Returns the page with these results in its tables."""
     figures = figures_of(results)
     busy = figures_of({name: step for name, step in results.items()
                        if step["other_load_percent"] > BUSY_PERCENT})
     blocks = {name: markdown([table.title, *table.columns.values(), "beaten"],
                              [line_of(table, row, figures, busy) for row in table.rows])
               for name, table in TABLES.items()} | {"runs": runs_of(results)}
-    headlines = {system: headlines_of(system, figures) for system in HEADLINES}
-    return {SUMMARY: filled(SUMMARY, headlines), DETAILS: filled(DETAILS, blocks)}
+    blocks |= {system: headlines_of(system, figures) for system in HEADLINES}
+    text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
+                     PAGE.read_text())
+    assert not blocks, f"{PAGE.name} has no place for {list(blocks)}"
+    return text

@@ -62,8 +62,8 @@ CORES = "all nodes and the load share the cores"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
 A_LATENCIES = {"put": (190, 780, 1250, 1750), "delete": (180, 750, 1200), "touch": (200, 800, 1300)}
-A_READS = (("get", "get, linearizable", 35), ("eventual", "get, eventual", 5),
-           ("cached", "get through the cache, never stale", 35),
+A_READS = (("eventual", "get, eventual, like A's", 35), ("get", "get, linearizable", None),
+           ("cached", "get through the cache, never stale", None),
            ("bounded", "get, at most 100 ms stale", None),
            ("future", "get_future, which always uses the node's thread", None))
 A_READERS = {"1_leader": "single node", "3_leader": "leader of 3", "3_follower": "follower of 3"}
@@ -73,8 +73,7 @@ A = {
           for mode, cause in MODES for verb, published in A_LATENCIES.items()),
         Row("one sync of this disk, without Quorate", "bare_sync")]),
     "a-reads": Table("median latency, µs", A_READERS, [
-        *(Row(what + beside, f"reads_{{}}_{load}_{name}_p50", (published,) * 3,
-              cause="a follower asks the leader" if name == "get" else "")
+        *(Row(what + beside, f"reads_{{}}_{load}_{name}_p50", (published,) * 3)
           for load, beside in (("idle", ""), ("writing", ", beside a writer"))
           for name, what, published in A_READS),
         *(Row(f"get, linearizable, beside a writer: {part}", f"reads_{{}}_writing_get_{part}")
@@ -92,8 +91,9 @@ A = {
         Row("10,000 sessions: operations a second", "{}_3_sessions_rate", (200_000, 200_000),
             HIGHER, CORES),
         Row("the same per processor second", "{}_3_sessions_per_cpu"),
-        Row("p99.9 at 20,000 a second, a tenth of A's rate, µs", "{}_3_sessions_p999",
+        Row("p99.9 at 20,000 a second, a tenth of A's rate, µs", "tail_{}_3_sessions_p999",
             (5000, 5000)),
+        Row("p99.9 of one sync of this disk, without Quorate, µs", "tail_bare_p999"),
         Row("speed-up by batches of 100",
             (operator.truediv, "{}_3_batch100_rate", "{}_3_batch1_rate"), (20, 20), None)]),
     "a-failures": Table("three nodes", ONE, [
@@ -197,24 +197,26 @@ C = {
         Row("Mbit/s to other nodes", "locust mbit", (6,), None)]),
 }
 
+D_QUERIES = (3.2, 3.5, 3.8), (15_400, 42_800, 68_500)
 D_OPERATIONS = (("register", "register a worker", (5.2, 12.8, 18.4), (5120, 4280, 3850)),
                 ("submit", "submit a task", (8.7, 17.5, 26.2), (3960, 3320, 2980)),
                 ("update", "update a status", (4.1, 9.8, 14.7), (6250, 5240, 4720)),
-                ("lookup", "query a task", (3.2, 3.5, 3.8), (15_400, 42_800, 68_500)))
+                ("lookup", "query one task", *D_QUERIES),
+                ("list", "list 1,000 tasks, as D's benchmark does", *D_QUERIES))
+D_CAUSES = {"list": "each response has 1,000 tasks"}
 D_LOADS = ((0, (2, 3, 4), (None, 5, 8, 11)), (100, (15, 18, 20), (None, 120, 180, 240)),
            (1000, (30, 35, 40), (None, 450, 720, 980)),
            (3000, (70, 75, 80), (None, 1800, 2900, 3800)))
 D = {
-    "d-latency": Table("median latency at 1,000 a second, ms", nodes(1, 3, 5, 7), [
-        Row(what, f"operations_{{}}_{name}_paced", published, cause=CORES)
+    "d-latency": Table("median latency below saturation, ms", nodes(1, 3, 5, 7), [
+        Row(what, f"operations_{{}}_{name}_paced", published, cause=D_CAUSES.get(name, CORES))
         for name, what, published, _ in D_OPERATIONS]),
     "d-rate": Table("operations a second", nodes(1, 3, 5, 7), [
-        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER,
-              f"{CORES}, but see the derived rate")
+        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER, D_CAUSES.get(name, CORES))
           for name, what, _, published in D_OPERATIONS),
-        Row("query: processor time of the busiest node, µs", "operations_{}_lookup_busiest"),
-        Row("query, with a core for each node", (rate_of_core, "operations_{}_lookup_busiest"),
-            D_OPERATIONS[-1][-1], None)]),
+        Row("one task: processor time of the busiest node, µs", "operations_{}_lookup_busiest"),
+        Row("one task, with a core for each node", (rate_of_core, "operations_{}_lookup_busiest"),
+            D_QUERIES[1], None)]),
     "d-failover": Table("failover, s", nodes(3, 5, 7), [
         Row("leader killed", "failover_{}_killed_gap", (2.4, 2.6, 2.8)),
         Row("leader cut off", "failover_{}_paused_gap", (3.1, 3.5, 3.9)),
@@ -281,15 +283,16 @@ E = {
 
 TABLES = A | B | C | D | E
 
-# The cells that the summary repeats, by heading: the table, the start of the row, and the column.
+# The cells that the page's overview repeats, by heading: the table, the start of the row, and the column.
 HEADLINES = {
     "A": {"put, µs": ("a-latency", "put, synced", 3),
-          "get at the leader, µs": ("a-reads", "get, linearizable", "3_leader"),
-          "get at a follower, µs": ("a-reads", "get, linearizable", "3_follower"),
+          "eventual get at a follower, µs": ("a-reads", "get, eventual", "3_follower"),
+          "the same, linearizable": ("a-reads", "get, linearizable", "3_follower"),
           "the same, cached": ("a-reads", "get through the cache", "3_follower"),
-          "the same, eventual": ("a-reads", "get, eventual", "3_follower")},
+          "p99.9, µs": ("a-uses", "p99.9 at", "synced")},
     "B": {"locks a second": ("b-rate", "locks", 3),
           "messages a second": ("b-rate", "queue", 3),
+          "enqueue at B's rate, ms": ("b-latency", "enqueue", 3),
           "cache operations a second": ("b-rate", "cache", 3),
           "hit rate with uniform writes, %": ("b-cache", "hit rate with popular reads", ""),
           "failover of a queue, s": ("b-failure", "longest pause", "")},
@@ -300,7 +303,8 @@ HEADLINES = {
           "memory, MB": ("c-usage", "memory", "")},
     "D": {"tasks submitted a second": ("d-rate", "submit a task", 3),
           "status updates a second": ("d-rate", "update a status", 3),
-          "queries a second": ("d-rate", "query a task", 3),
+          "queries of one task a second": ("d-rate", "query one task", 3),
+          "lists a second": ("d-rate", "list", 3),
           "failover, s": ("d-failover", "leader killed", 3),
           "MB with 100,000 tasks": ("d-usage", "MB with 100,000", 3)},
     "E": {"records a second, at least once": ("e-rate", "a second", "simple"),

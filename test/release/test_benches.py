@@ -13,11 +13,12 @@ import sys
 
 import pytest
 
-from cluster import BINARY
+from cluster import BINARY, STEADY, Cluster
 
 BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench"
 sys.path += [str(BENCH), str(BENCH / "originals")]
 
+import http_load  # noqa: E402
 import page  # noqa: E402
 import published  # noqa: E402
 import results  # noqa: E402
@@ -98,10 +99,23 @@ def test_a_filtered_benchmark_reports_one_table_and_the_background_load(director
     assert float(report["machine"]["other_load_percent"]) >= 0
 
 
-def test_the_comparison_pages_match_their_recorded_results():
+def test_the_comparison_page_matches_its_recorded_results():
     steps = json.loads(page.RESULTS.read_text())
-    for path, text in page.pages_of(steps).items():
-        assert path.read_text() == text, "./dev bench originals --redraw"
+    assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
+
+
+def test_the_loads_for_any_url_run_and_a_wrong_response_ends_them(directory):
+    with Cluster(pathlib.Path(directory, "cluster"), count=1, settings=STEADY) as cluster:
+        node = cluster.start().nodes[1]
+        urls = [f"http://127.0.0.1:{node.http}"]
+        counts = {load: http_load.measure(load, urls, 0.05)["operations"]
+                  for load in http_load.LOADS}
+        assert min(counts.values()) >= 50
+        assert node.client().get("/v1/locks:stats").json()["grants"] == counts["locks"]
+        subprocess.run(["curl", "-sf", f"{urls[0]}/lock", "-d",
+                        json.dumps({"resource": f"{http_load.RUN}-0", "owner": "ada"})], check=True)
+        with pytest.raises(AssertionError, match="denied_conflict"):
+            http_load.measure("locks", urls, 0.05)
 
 
 def test_a_headline_says_if_it_is_worse_than_the_published_figure():
