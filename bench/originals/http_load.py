@@ -69,7 +69,8 @@ def list_workers(*_):
 # The operation, the number of clients, and the operations that are first run at the first URL.
 LOADS = {"locks": (lock_and_unlock, 50, []), "messages": (produce_and_consume, 50, []),
          "cache": (use_cache, 200, [write_cache(0, key) for key in range(KEYS)]),
-         "register": (register_worker, 50, []), "query": (list_workers, 50, [register_worker(0, 0)])}
+         "register": (register_worker, 50, []),
+         "query": (list_workers, 50, [register_worker(0, 0)])}
 
 
 class Client:

@@ -283,7 +283,7 @@ E = {
 
 TABLES = A | B | C | D | E
 
-# The cells that the page's overview repeats, by heading: the table, the start of the row, and the column.
+# The cells that the overview repeats, by heading: the table, the start of the row, and the column.
 HEADLINES = {
     "A": {"put, µs": ("a-latency", "put, synced", 3),
           "eventual get at a follower, µs": ("a-reads", "get, eventual", "3_follower"),

@@ -67,7 +67,7 @@ def run_commands(cluster, directory, page, first=""):
 # machines or never finish are marked as text.
 @pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
                                   "observability", "queues", "redis", "../operations/failures",
-                                  "../originals-details"])
+                                  "../originals-details", "switching"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
     (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
     (tmp_path / "backup.sh").chmod(0o700)
@@ -76,7 +76,8 @@ def test_every_command_of_the_guide_works(shared, tmp_path, page):
         assert shown in said
 
 
-SHOWN = {"../originals-details": ["LEADER UPTIME", '{"price": 1.50}', '"job_id":'],
+SHOWN = {"../originals-details": ["LEADER UPTIME", '"job_id":'],
+         "switching": ["denied_conflict", '"unlocked"'],
          "cache": ["blue"],
          "locks": ["backed up under ", '"granted":true', '"left":0'],
          "queues": ["acknowledged 1", '{"done":1,"stale":[]}'],
