@@ -605,6 +605,9 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
   if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kFlushRecordName) {
     return keyspaces_.count_flush(parts.keyspace, record, sign);
   }
+  if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kRemovedRecordName) {
+    return keyspaces_.restore_removed(parts.keyspace, record);
+  }
   if (parts.kind == RecordKind::kKeyspaceMeta) {
     return parts.name == kSettingsRecordName && keyspaces_.restore(parts.keyspace, record);
   }
