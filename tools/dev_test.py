@@ -177,8 +177,9 @@ class Format(Tree):
 class Help(Tree):
     def test_each_command_has_its_own_help_text(self):
         usage = self.call("./dev", "help")[1]
-        for line in usage.split("\n\n")[1].splitlines():
-            command = line.split()[0]
+        commands = {line.split()[0] for line in usage.splitlines() if line.startswith("  ")}
+        self.assertIn("soak", commands)
+        for command in commands:
             self.assertIn(f"./dev {command}", self.call("./dev", command, "--help")[1])
 
 
