@@ -177,7 +177,7 @@ class Format(Tree):
 class Help(Tree):
     def test_each_command_has_its_own_help_text(self):
         usage = self.call("./dev", "help")[1]
-        commands = {line.split()[0] for line in usage.splitlines() if line.startswith("  ")}
+        commands = set(re.findall(r"(?m)^  ([a-z]+) ", usage))
         self.assertIn("soak", commands)
         for command in commands:
             self.assertIn(f"./dev {command}", self.call("./dev", command, "--help")[1])

@@ -85,10 +85,12 @@ void expect_record(const std::vector<std::string_view>& releases) {
 // `golden`, and that this image from an earlier release can be restored.
 template <class State>
 void expect_image(const std::vector<typename State::Command>& commands, std::string_view golden) {
+  constexpr uint8_t kLevel = 2;  // of release 0.1.0, which wrote the images
   State state;
   uint64_t index = 0;
   for (const typename State::Command& command : commands) {
-    (void)state.apply(command, {Stamp::from_millis(1), Index(++index)});
+    (void)state.apply(command,
+                      {.at = Stamp::from_millis(1), .index = Index(++index), .level = kLevel});
   }
   std::string image;
   {
