@@ -477,7 +477,7 @@ class TaskScript final : public MachineScript<State> {
 };
 
 TEST(task_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(41'792, [] {
+  state::expect_steps(42'396, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<TaskScript>(); });
   });
 }
