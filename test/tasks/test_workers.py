@@ -313,8 +313,7 @@ def test_a_killed_worker_leaves_no_process_and_its_task_runs_elsewhere(fleet, tm
     wait_until(lambda: processes_with(mark))
     next(each for each in fleet.workers if each.name == first).kill()
     wait_until(lambda: not any(f"QUORATE_WORKER={first}" in environment_of(pid)
-                               for pid in processes_with(mark)),
-               "a process of the killed worker still runs")
+                               for pid in processes_with(mark)))
     output, errors = running.communicate(timeout=60)
     assert running.returncode == 0
     assert output.endswith("end\n") and first not in output

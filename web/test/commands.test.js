@@ -146,6 +146,7 @@ test('the command in the footer prints the data of its view', async () => {
     await open(view)
     await page.locator('.sentence').waitFor()
     const line = (await page.locator('.bar code').innerText()).replace(/^\$ /, '')
-    assert.ok(cluster.shell(line).includes(expected), line)
+    const output = cluster.shell(line)
+    assert.ok(output.includes(expected), `${line}\n${output}`)
   }
 })
