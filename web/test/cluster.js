@@ -138,7 +138,7 @@ export async function startCluster({ count = 3, groups = 4, token = '' } = {}) {
     },
     /** Runs a shell command against the cluster and returns its output. Throws if it fails. */
     shell(line, input = '') {
-      const env = { ...process.env, HOME: directory, PATH: `${dirname(binary)}:${process.env.PATH}`, QUORATE_NODES: new URL(nodes[0].url).host, ...(token && { QUORATE_TOKEN: token }) }
+      const env = { ...process.env, HOME: directory, PATH: `${dirname(binary)}:${process.env.PATH}`, QUORATE_NODES: new URL(nodes[0].url).host, ...(token && { QUORATE_TOKEN: token, REDISCLI_AUTH: token }) }
       const { status, stdout, stderr } = spawnSync('timeout', ['60', 'sh', '-c', line], { env, input, encoding: 'utf8' })
       if (status) throw new Error(`${line}: ${status} ${stderr}`)
       return stdout
