@@ -13,7 +13,7 @@ from cluster import BINARY, STEADY, Cluster
 from waiting import wait_until
 
 GENERATOR = """CREATE TABLE numbers (number BIGINT)
-  WITH (connector = 'generator', rate = 10, values = 'n');
+  WITH (connector = 'generator', rows_per_second = 10, values = 'n');
 SELECT * FROM numbers;
 """
 # HTTP and RESP stand for the addresses of a node, and DIR for an empty directory.
