@@ -101,7 +101,7 @@ def test_a_few_old_messages_pin_neither_disk_nor_descriptors(directory, rounds, 
             return sum(bool(re.search(r"/spill/\d", os.path.realpath(path))) for path in paths)
 
         def spill_bytes():
-            return sum(path.stat().st_blocks * 512 for path in node.data.glob("spill/*"))
+            return sum(path.stat().st_blocks * 512 for path in (node.data / "spill").iterdir())
 
         large = b"x" * 62_500
         for _ in range(rounds):
@@ -110,6 +110,7 @@ def test_a_few_old_messages_pin_neither_disk_nor_descriptors(directory, rounds, 
             for _ in range(large_messages):
                 batch.execute_command("QUEUE.PRODUCE", "jobs", large, "TTL", 1)
             batch.execute()
+        cluster.wait(lambda: "" if (node.data / "spill").exists() else "nothing has spilled")
         cluster.wait(lambda: spill_bytes() > rounds * 2 * 4_096 and f"{spill_bytes()} bytes stay")
         print(f"\nafter {rounds * large_messages * len(large) // MB} MB: {spill_bytes() // MB} MB "
               f"in spill files, {descriptors()} open descriptors")

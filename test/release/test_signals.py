@@ -84,8 +84,8 @@ def expect_to_stop(process, output, number):
         process.wait(60)
     except subprocess.TimeoutExpired:
         pytest.fail(f"still running a minute after {number.name}:\n{output.read_text()}")
-    # The test runner exits with 130 after either signal.
-    assert process.returncode in (0, 1, 2, 3, 130, -number, 128 + number), output.read_text()
+    interrupted = 130 if "test" in process.args else 128 + number  # as `quorate test --help` says
+    assert process.returncode in (0, 1, 2, 3, -number, interrupted), output.read_text()
 
 
 @STOP_SIGNALS
