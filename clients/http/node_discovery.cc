@@ -13,6 +13,7 @@ namespace quorate::client {
 namespace {
 
 constexpr std::chrono::minutes kDiscoveryInterval(1);
+constexpr std::chrono::seconds kDiscoveryRetryPause(1);
 // The timeout for fetching the list of nodes. It is short because the caller's own request has to
 // wait for the fetch.
 constexpr Duration kStatusTimeout = Duration::seconds(1);
@@ -20,6 +21,7 @@ constexpr Duration kStatusTimeout = Duration::seconds(1);
 struct ClusterNodes {
   std::string cluster;  // its identity; empty if the node did not say it
   std::vector<std::string> addresses;
+  bool is_unanswered = false;  // the node did not respond in time, or was overloaded
 };
 
 // Returns one address of each node in a response of /cluster/status. `field` is a JSON pointer.
@@ -49,7 +51,7 @@ ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
   const boost::json::value body = boost::json::parse(outcome.response.body, error);
   const boost::json::value* const cluster = error ? nullptr : body.find_pointer("/cluster", error);
   if (cluster == nullptr || !cluster->is_string()) {
-    return {};
+    return {{}, {}, outcome.progress != SendProgress::kAnswered || outcome.response.status >= 500};
   }
   return {std::string(cluster->get_string()), addresses_in(body, "/http")};
 }
@@ -86,6 +88,11 @@ void NodeDiscovery::refresh(const Options& options, const std::string& node) {
     refresh_at_ = Clock::now() + kDiscoveryInterval;
   }
   ClusterNodes found = fetch_nodes(options, node);
+  if (found.is_unanswered) {
+    const std::lock_guard lock(mutex_);
+    refresh_at_ = Clock::now() + kDiscoveryRetryPause;
+    return;
+  }
   std::erase_if(found.addresses, [&options](const std::string& address) {
     return std::find(options.nodes.begin(), options.nodes.end(), address) != options.nodes.end();
   });

@@ -40,8 +40,9 @@ class NodeDiscovery {
   ClusterIdPin cluster_pin;
 
   // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
-  // the configured nodes fail. This happens at most once a minute. No request is sent in the first
-  // second after this object's creation, so that short-lived commands are not slowed down.
+  // the configured nodes fail. This happens once a minute, and a second after a request that got no
+  // response. No request is sent in the first second after this object's creation, so that
+  // short-lived commands are not slowed down.
   void refresh(const Options& options, const std::string& node);
   // Probes the next discovered node in round-robin order. Returns its address if it responds and
   // belongs to this cluster, and an empty string otherwise. Probing all nodes in one call could

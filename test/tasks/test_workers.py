@@ -392,17 +392,22 @@ def test_work_continues_when_the_only_seed_node_is_down(cluster, tmp_path):
                              page)[1])
 
     given, other, _ = cluster.nodes.values()
-    gone, before = tmp_path / "gone", status_requests()
+    gone = tmp_path / "gone"
     fleet = Fleet(cluster, tmp_path, 1)
     command = fleet.workers[0].command
     command[command.index("--node") + 1] = f"127.0.0.1:{given.http}"
     fleet.environment["QUORATE_NODES"] = f"127.0.0.1:{given.http}"
     with fleet:
+        seen = status_requests()
         running = fleet.start_exec("--", "sh", "-c",
                                    f"echo go; until [ -e {gone} ]; do sleep 0.05; done; echo end")
         assert running.stdout.readline() == "go\n"
-        # The worker and the client each ask for the addresses of the other nodes.
-        wait_until(lambda: status_requests() >= before + 2)
+        # The worker and the client each ask for the addresses of the other nodes. They repeat that
+        # each second until a response has arrived in time.
+        wait_until(lambda: status_requests() > seen)
+        while (requests := status_requests()) > seen:
+            seen = requests
+            time.sleep(4)
         given.kill()
         gone.touch()
         fleet.environment["QUORATE_NODES"] = f"127.0.0.1:{other.http}"
