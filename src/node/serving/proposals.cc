@@ -32,7 +32,7 @@ constexpr size_t kSpareVectorsMax = 8;
 constexpr size_t kSpareCapacityMax = 65'536;
 // Splitting a batch copies it and blocks the event loop meanwhile, so one call of
 // reorder() splits at most this many bytes.
-constexpr size_t kSplitBytesMax = 32 * 1024 * 1024;
+constexpr size_t kSplitBytesMax = 2 * Proposals::kBatchBytesMax;
 
 }  // namespace
 
@@ -54,7 +54,7 @@ void Proposals::add(const state::Command& command, state::Done&& done, Instant d
 
 inline void Proposals::append(const state::BatchCommand& command, bool is_speculative) {
   const size_t bytes = state::BatchWriter::kHeaderBytesMax + command.body.size();
-  if (!open_commands_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
+  if (!open_commands_.empty() && batch_.bytes() + bytes > kBatchBytesMax) {
     closed_batches_.push_back(close_batch());
   }
   batch_.add(command);

@@ -43,6 +43,10 @@ namespace quorate::node {
 
 class Proposals {
  public:
+  // Only a single command makes a batch larger than this. Every replica copies, checksums and
+  // writes an entry without yielding, so much larger batches would delay its heartbeats.
+  static constexpr size_t kBatchBytesMax = 2 * limits::kBatchBytesTarget;
+
   explicit Proposals(GroupId group, NodeId node) : group_(group), node_(node) {}
 
   // ---- the open batch ---------------------------------------------------------------------------

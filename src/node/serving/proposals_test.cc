@@ -110,7 +110,7 @@ TEST_F(ProposalsTest, the_waiting_calls_of_an_endless_script_are_refused) {
 }
 
 TEST_F(ProposalsTest, a_script_overtakes_the_backlog_of_large_scripts_of_another_user) {
-  const std::string large(limits::kRequestBytesMax / 3, 'x');
+  const std::string large(Proposals::kBatchBytesMax / 3, 'x');
   for (int count = 0; count < 10; ++count) {
     add("s" + large, 1000, FairnessKey{.user = 1, .script = 1});
     add(std::to_string(count));
@@ -125,7 +125,7 @@ TEST_F(ProposalsTest, a_script_overtakes_the_backlog_of_large_scripts_of_another
 
 // Otherwise a backlog of large commands that waited for a leader would be rejected as a whole.
 TEST_F(ProposalsTest, commands_that_exceed_one_entry_are_split_over_several_in_order) {
-  const std::string great(limits::kRequestBytesMax / 3, 'x');
+  const std::string great(Proposals::kBatchBytesMax / 3, 'x');
   for (const char* const name : {"a", "b", "c", "d", "e"}) {
     add(name + great);
   }
@@ -134,7 +134,7 @@ TEST_F(ProposalsTest, commands_that_exceed_one_entry_are_split_over_several_in_o
 }
 
 TEST_F(ProposalsTest, commands_in_every_unproposed_batch_can_be_withdrawn_or_time_out) {
-  const std::string great(limits::kRequestBytesMax / 2, 'x');
+  const std::string great(Proposals::kBatchBytesMax / 2, 'x');
   add("a" + great);
   add("b" + great);
   add("c");

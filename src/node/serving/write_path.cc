@@ -23,6 +23,9 @@ constexpr int64_t kThrottleMicrosMax = 1'000'000;
 // The leader stops proposing once applying has been behind for this long, which is about three time
 // slices. An ordinary large batch takes less, so replicating and applying still overlap.
 constexpr Duration kApplyLagTimeMax = Duration::millis(10);
+// After a stall, an overloaded leader may have 100 MB of commands. Writing and sending them in one
+// turn of the event loop would delay its heartbeats, and those of its followers, until an election.
+constexpr size_t kProposedBytesPerTurn = limits::kBatchBytesTarget;
 // Saturation is measured with a leaky bucket of time, which drains in real time. Long commands fill
 // it kSaturationFactor times as fast, so it fills if they take more than a third of the time.
 constexpr int kSaturationFactor = 3;
@@ -66,9 +69,13 @@ void WritePath::propose_batches(const ExpiryDriver& expiry, Instant now) {
     return record_stall(WriteStallReason::kNone, now);
   }
   WriteStallReason stall = WriteStallReason::kNone;
-  for (bool is_first = true; proposals_.has_batch(); is_first = false) {
-    stall = prepare_batch(expiry, is_first, now);
-    if (stall != WriteStallReason::kNone || !propose_batch(now)) {
+  for (size_t bytes = 0; proposals_.has_batch();) {
+    if (bytes >= kProposedBytesPerTurn) {
+      scheduler_.mark_dirty();
+      break;
+    }
+    stall = prepare_batch(expiry, bytes == 0, now);
+    if (stall != WriteStallReason::kNone || !propose_batch(now, bytes)) {
       break;
     }
   }
@@ -131,7 +138,8 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
   return WriteStallReason::kNone;
 }
 
-bool WritePath::propose_batch(Instant now) {
+// Adds the size of the entry to `proposed_bytes`.
+bool WritePath::propose_batch(Instant now, size_t& proposed_bytes) {
   if (speculation_ != nullptr) {
     ASSERT(speculation_->is_finished() && !speculation_->is_cancelled());
     ASSERT(speculation_->term() == log_.raft().term());
@@ -142,7 +150,9 @@ bool WritePath::propose_batch(Instant now) {
   record_stall(WriteStallReason::kNone, now);
   const std::unique_ptr<SpeculativeExecutor> speculation = std::move(speculation_);
   Buffer batch = proposals_.take_batch();
-  charge_throttle(speculation != nullptr ? speculation->entry().size() : batch.size(), now);
+  const size_t bytes = speculation != nullptr ? speculation->entry().size() : batch.size();
+  charge_throttle(bytes, now);
+  proposed_bytes += bytes;
   const Result<Index> index =
       speculation != nullptr
           ? log_.propose(speculation->entry(), speculation->apply_context().at, now)

@@ -122,7 +122,7 @@ class WritePath final : private state::AnswerSink {
   [[nodiscard]] WriteStallReason prepare_batch(const ExpiryDriver& expiry, bool is_first,
                                                Instant now);
   // Proposes the prepared batch. Returns false if Raft has refused it.
-  [[nodiscard]] bool propose_batch(Instant now);
+  [[nodiscard]] bool propose_batch(Instant now, size_t& proposed_bytes);
   void record_stall(WriteStallReason reason, Instant now);
   [[nodiscard]] std::string_view next_payload();
   // Returns true if the order is final and a batch is left.
