@@ -344,6 +344,19 @@ void Node::check_clock_skew() {
   }
 }
 
+// Returns the time after which a flush of this node is late: its own usual time, or that of the
+// slowest peer if that is shorter. Without peers, every write must wait for this disk anyway.
+Duration Node::typical_flush_time() const {
+  if (peers_.all().empty() || MUTANT(proposals_wait_for_a_stalled_disk)) {
+    return FlushWaitQueue::kBatchingDelayMax;
+  }
+  Duration slowest_peer;
+  for (const NodeId peer : peers_.all()) {
+    slowest_peer = std::max(slowest_peer, peers_.report_of(peer).flush_time);
+  }
+  return std::min(peers_.report_of(id()).flush_time, slowest_peer);
+}
+
 void Node::send_heartbeats() {
   if (!failure().ok()) {
     // The node has failed, but the process may stay up. Send no heartbeats, so that the peers
@@ -361,7 +374,7 @@ void Node::send_heartbeats() {
   peers_.own_report().is_behind = replicas_.is_any_behind();
   peers_.own_report().write_rate_max = storage_.snapshot_throttle().write_rate_max(context_.now);
   peers_.send_heartbeats(bootstrapper_.encode_stage(), bootstrapper_.has_seen_election());
-  scheduler_.release_held();
+  flushes_.set_typical_flush_time(typical_flush_time());
   // A leader with a hung disk must step down, because its heartbeats still prevent an election. The
   // disk counts as hung only if a quorum has committed entries that this node is still flushing.
   // Without that evidence, all disks may be slow, and another leader would be no faster.

@@ -194,6 +194,7 @@ class Node final : public state::Proposer,
   void complete_flush(bool has_groups);
   void acknowledge_flush();
   void tick();
+  [[nodiscard]] Duration typical_flush_time() const;
   void send_heartbeats();
   void check_clock_skew();
   [[nodiscard]] HeartbeatReport::TimestampSkew detect_timestamp_skew() const;

@@ -5,14 +5,15 @@
 // CPU, and on a virtual machine a third of the time of a fast sync. A blocking sync avoids them,
 // but stalls everything else. So a sync blocks only if it is expected to be short: the batch is
 // small, and the disk's recent syncs were fast. Fast syncs raise a score. An occasional slow sync,
-// as on a shared disk, lowers it a little. A stall resets it, so a disk that begins to hang blocks
-// the loop only once.
+// as on a shared disk, lowers it a little. A stall ends blocking syncs for hundreds of times as
+// long as it lasted, so a disk that stalls again and again blocks the loop only once.
 //
 // The class does no I/O and reads no clock: the caller passes the measured durations.
 #pragma once
 
 #include <algorithm>
 #include <cstddef>
+#include <cstdint>
 
 #include "base/time.h"
 
@@ -25,12 +26,12 @@ class InlineSyncPolicy {
   // The longest sync that counts as fast. In this time, the event loop could handle a few hundred
   // requests.
   static constexpr Duration kFastSyncTimeMax = Duration::micros(400);
-  // The disk has a score that rises with each fast sync (see kInlineScoreMin). A sync that takes at
-  // least this long is a stall, and resets the score. Normal queueing behind other syncs takes
-  // less.
+  // A sync that takes at least this long is a stall. Normal queueing behind other syncs takes less.
   static constexpr Duration kStallMin = Duration::millis(2);
+  // After a stall, one sync for each microsecond of it must not block, but at most this many.
+  static constexpr int64_t kSyncsAfterStallMax = 1'000'000;
   // A sync may block the loop only if the disk's score is at least this. Each fast sync adds one
-  // point, so this many fast syncs are needed after startup and after a stall.
+  // point, so this many fast syncs are needed after startup.
   static constexpr int kInlineScoreMin = 32;
   // The upper limit of the disk's score (see kInlineScoreMin), so that a long series of fast syncs
   // cannot outweigh recent slow ones.
@@ -43,14 +44,15 @@ class InlineSyncPolicy {
     return batch_bytes <= kSmallBytesMax;
   }
   [[nodiscard]] bool may_block(size_t batch_bytes) const {
-    return score_ >= kInlineScoreMin && is_small_batch(batch_bytes);
+    return async_syncs_left_ == 0 && score_ >= kInlineScoreMin && is_small_batch(batch_bytes);
   }
   // Updates the disk's score with the sync time of a small batch. Large batches must not be
   // reported, because they are slow even on a fast disk.
   void record_sync_time(Duration duration) {
     if (duration >= kStallMin) {
-      score_ = 0;
+      async_syncs_left_ = std::clamp(duration.micros(), async_syncs_left_, kSyncsAfterStallMax);
     } else {
+      async_syncs_left_ = std::max<int64_t>(async_syncs_left_ - 1, 0);
       score_ = std::clamp(score_ + (duration > kFastSyncTimeMax ? -kSlowSyncPenalty : 1), 0,
                           kDiskScoreMax);
     }
@@ -58,6 +60,7 @@ class InlineSyncPolicy {
 
  private:
   int score_ = 0;
+  int64_t async_syncs_left_ = 0;
 };
 
 }  // namespace quorate::os

@@ -28,9 +28,9 @@ TEST(SyncPace, inline_syncs_tolerate_rare_slow_syncs_but_stop_after_a_disk_stall
     pace.record_sync_time(i > 100 && i % 16 == 0 ? slow : fast);
     EXPECT_TRUE(i < InlineSyncPolicy::kInlineScoreMin || pace.may_block(1)) << i;
   }
-  pace.record_sync_time(InlineSyncPolicy::kStallMin);
-  for (int i = 0; i < InlineSyncPolicy::kInlineScoreMin; ++i) {
-    EXPECT_FALSE(pace.may_block(1)) << "a stall ends all trust; fast ones since: " << i;
+  pace.record_sync_time(Duration::millis(20));
+  for (int i = 0; i < 20'000; ++i) {
+    ASSERT_FALSE(pace.may_block(1)) << "fast syncs since the stall: " << i;
     pace.record_sync_time(fast);
   }
   EXPECT_TRUE(pace.may_block(1));

@@ -561,7 +561,28 @@ std::string RegisterWorkload::check() {
       ++undecided_histories_;
     }
   }
-  return "";
+  return check_write_latency();
+}
+
+std::string RegisterWorkload::check_write_latency() const {
+  // The first leaders have been elected by then.
+  const Instant warm_at = Instant() + Duration::seconds(2);
+  const Duration limit = cluster_.plan().write_p99_max;
+  size_t writes = 0;
+  size_t slow_writes = 0;
+  for (const std::vector<HistoryOperation>& history : histories_) {
+    for (const HistoryOperation& op : history) {
+      if (op.kind != OpKind::kRead && op.start >= warm_at) {
+        ++writes;
+        slow_writes += op.end - op.start > limit ? 1 : 0;
+      }
+    }
+  }
+  if (limit == Duration() || slow_writes * 100 <= writes) {
+    return "";
+  }
+  return std::to_string(slow_writes) + " of " + std::to_string(writes) + " writes took more than " +
+         std::to_string(limit.millis()) + " ms";
 }
 
 }  // namespace quorate::sim

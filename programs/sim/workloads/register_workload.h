@@ -101,6 +101,7 @@ class RegisterWorkload final : public Workload {
   void check_monotonic(const Request& request, NodeId queried_node,
                        const state::AnswerOrigin& origin);
   void end_with_unknown_outcome(Request& request);
+  [[nodiscard]] std::string check_write_latency() const;
   void end(Request& request);
   void release_client(Request& request);
 

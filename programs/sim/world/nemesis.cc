@@ -24,6 +24,7 @@ const std::vector<FaultTable>& FaultTable::rows() {
       {"flap", &Nemesis::flap},
       {"storm", &Nemesis::network_storm},
       {"slow_disk", &Nemesis::slow_disk},
+      {"stall_leader_disk", &Nemesis::stall_leader_disk},
       {"full_disk", &Nemesis::full_disk},
       {"failing_disk", &Nemesis::failing_disk},
       {"no_descriptors", &Nemesis::exhaust_descriptors},
@@ -470,6 +471,22 @@ void Nemesis::slow_disk(const FaultRule& rule) {
   trace("n" + std::to_string(id.value()) + " disk " + std::to_string(factor) + " times slower");
   world_.count("disk_slowed");
   repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
+}
+
+// The syncs that begin during the fault each take `rule.length`. Only one disk stalls at a time.
+void Nemesis::stall_leader_disk(const FaultRule& rule) {
+  const NodeId id = random_leader();
+  if (id.none() || world_.now() < disk_stall_ends_at_) {
+    return;
+  }
+  disk_stall_ends_at_ = world_.now() + rule.length * 3;
+  DiskParameters parameters = cluster_.plan().disk;
+  parameters.sync_min = parameters.sync_max = rule.length;
+  cluster_.disk(id).set_parameters(parameters);
+  trace("n" + std::to_string(id.value()) + " disk stalls");
+  world_.count("disk_stalled");
+  world_.schedule_after(rule.length,
+                        [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
 void Nemesis::full_disk(const FaultRule& rule) {

@@ -59,6 +59,7 @@ class Nemesis {
   void flap(const FaultRule& rule);
   void network_storm(const FaultRule& rule);
   void slow_disk(const FaultRule& rule);
+  void stall_leader_disk(const FaultRule& rule);
   void full_disk(const FaultRule& rule);
   void failing_disk(const FaultRule& rule);
   void exhaust_descriptors(const FaultRule& rule);
@@ -105,6 +106,7 @@ class Nemesis {
   ClusterOperator operator_;
   std::vector<FaultRule> rules_;
   std::vector<NodeId> rot_victims_;
+  Instant disk_stall_ends_at_;
   bool stopped_ = false;
   uint64_t injected_ = 0;
 };

@@ -64,6 +64,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"redis_clients", &plan.redis_clients},
       {"tend_items", &plan.cleanup_items},
       {"attempt", &plan.attempt_timeout},
+      {"write_p99_max", &plan.write_p99_max},
       {"heal", &plan.heal_timeout},
       {"duration", &plan.duration},
       {"drift_ppm", &plan.drift_ppm},

@@ -72,6 +72,7 @@ struct SimulationPlan {
   uint64_t redis_clients = 0;  // also enables the workloads BlockingPopWorkload and PubSubWorkload
   uint64_t cleanup_items = 1'000;                     // keys per step that builds or drops an index
   Duration attempt_timeout = Duration::millis(1500);  // how long a client waits for a node
+  Duration write_p99_max;  // if not zero, the limit on the 99th percentile of the writes' latency
   Duration duration = Duration::seconds(20);
   Duration heal_timeout = Duration::seconds(40);  // how long recovery may take after the last fault
   // The network, the disks and the clocks.

@@ -201,25 +201,34 @@ void TurnScheduler::release_held() {
     return;
   }
   const Instant now = context_.clock.now();
-  if (deps_.flushes.is_worth_waiting_for(now)) {
-    return;  // this function is called again after the flush, or with the next heartbeat
+  if (const Duration left = deps_.flushes.batching_delay_left(now); left > Duration()) {
+    return release_held_at(now + left);
   }
-  if (!batching_policy_.will_hold(now)) {
-    for (Group* const group : held_) {
-      ASSERT(group->is_held);
-      group->is_held = false;
-      mark_dirty(*group);
-    }
-    held_.clear();
-  } else if (hold_timer_ == env::TimerId::kNone) {
-    // The groups in held_ delay their proposals to get larger batches. They wait until the groups
-    // that proposed earlier have applied their entries. A group without a quorum never does, so a
-    // timer limits the wait.
-    hold_timer_ = context_.timer.start(now + BatchingPolicy::kBatchingDelayMax, [this] {
-      hold_timer_ = env::TimerId::kNone;
-      release_held();
-    });
+  // The groups wait until those that proposed earlier have applied their entries. A group without a
+  // quorum never does, so a timer limits the wait.
+  if (batching_policy_.will_hold(now)) {
+    return release_held_at(now + BatchingPolicy::kBatchingDelayMax);
   }
+  for (Group* const group : held_) {
+    ASSERT(group->is_held);
+    group->is_held = false;
+    mark_dirty(*group);
+  }
+  held_.clear();
+}
+
+// The timer is not cancelled when a wait ends, so that short waits share one.
+void TurnScheduler::release_held_at(Instant when) {
+  if (when >= hold_timer_at_) {
+    return;
+  }
+  context_.timer.cancel(hold_timer_);
+  hold_timer_at_ = when;
+  hold_timer_ = context_.timer.start(when, [this] {
+    hold_timer_ = env::TimerId::kNone;
+    hold_timer_at_ = Instant::never();
+    release_held();
+  });
 }
 
 void ApplyListeners::add_size_listener(const void* owner, UniqueFunction<void()> callback) {

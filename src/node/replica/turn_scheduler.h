@@ -148,8 +148,7 @@ class TurnScheduler {
   // the wait is over.
   [[nodiscard]] bool try_hold_proposals(Group& group);
   // Reschedules the groups that try_hold_proposals() has delayed, if the flush or replication round
-  // no longer holds them back. Called after each event loop iteration, flush and heartbeat
-  // interval.
+  // no longer holds them back. Called after each event loop iteration and flush.
   void release_held();
   [[nodiscard]] BatchingPolicy& batching_policy() { return batching_policy_; }
 
@@ -163,6 +162,7 @@ class TurnScheduler {
   void process_groups(size_t begin, size_t end);
   void apply_committed();
   void process_redirtied();
+  void release_held_at(Instant when);
 
   Context& context_;
   const Dependencies deps_;
@@ -177,6 +177,7 @@ class TurnScheduler {
   bool is_scheduled_ = false;
   bool crowded_ = false;  // run_dirty_groups() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;
+  Instant hold_timer_at_ = Instant::never();
   ObjectLifetime lifetime_;
 };
 

@@ -26,9 +26,9 @@ namespace quorate::node {
 
 class FlushWaitQueue {
  public:
-  // The longest time that proposals wait for the current flush to end, to form a larger batch
-  // (group commit). The wait is limited so that a slow disk on the leader does not block writes: a
-  // majority of followers can make an entry durable without the leader's disk.
+  // The bounds of the time for which proposals wait for the current flush to end, to form a larger
+  // batch (group commit). See set_typical_flush_time().
+  static constexpr Duration kBatchingDelayMin = Duration::millis(1);
   static constexpr Duration kBatchingDelayMax = Duration::millis(100);
   // A disk that has not finished a flush after this time counts as hung.
   static constexpr Duration kHungFlushTimeout = Duration::seconds(1);
@@ -58,6 +58,11 @@ class FlushWaitQueue {
     ASSERT(is_in_progress());
     started_at_.reset();
   }
+  // Lets proposals wait for a flush only until it has taken twice this time. A stalled disk then
+  // does not block writes, because the followers can commit an entry without the leader's disk.
+  void set_typical_flush_time(Duration time) {
+    batching_delay_ = std::clamp(time * 2, kBatchingDelayMin, kBatchingDelayMax);
+  }
   // Clears the groups and messages of the completed flush, but keeps their memory for reuse.
   void clear();
 
@@ -67,8 +72,15 @@ class FlushWaitQueue {
   [[nodiscard]] Duration age(Instant now) const { return now - started_at_.value_or(now); }
   // True if a group waits for the next flush.
   [[nodiscard]] bool has_waiters() const { return !next_.groups.empty(); }
+  // How much longer proposals should wait for the flush in progress; zero if there is none.
+  [[nodiscard]] Duration batching_delay_left(Instant now) const {
+    if (!is_in_progress()) {
+      return {};
+    }
+    return std::max(batching_delay_ - age(now), Duration());
+  }
   [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
-    return started_at_.has_value() && now - *started_at_ < kBatchingDelayMax;
+    return batching_delay_left(now) > Duration();
   }
   // True if a hung flush blocks a group that the caller cares about. A flush counts as hung after
   // kHungFlushTimeout. The predicate `matters` selects the relevant groups among those waiting for
@@ -84,6 +96,7 @@ class FlushWaitQueue {
   FlushWaiters next_;
   FlushWaiters in_flush_;
   std::optional<Instant> started_at_;  // start of the flush in progress
+  Duration batching_delay_ = kBatchingDelayMax;
 };
 
 // FlushLatencies: how long the recent flushes of the log took. The caller passes in the time.

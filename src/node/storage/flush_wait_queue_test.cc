@@ -33,6 +33,10 @@ TEST(flushes, batches_stop_waiting_for_a_slow_flush_which_later_counts_as_hung) 
   const auto any = [](const FlushWaitQueue::WaitingGroup&) { return true; };
   EXPECT_TRUE(flushes.is_worth_waiting_for(Instant()));
   EXPECT_FALSE(flushes.is_worth_waiting_for(Instant() + FlushWaitQueue::kBatchingDelayMax));
+  flushes.set_typical_flush_time(Duration::millis(2));
+  EXPECT_EQ(flushes.batching_delay_left(Instant() + Duration::millis(1)), Duration::millis(3));
+  flushes.set_typical_flush_time({});
+  EXPECT_EQ(flushes.batching_delay_left(Instant()), FlushWaitQueue::kBatchingDelayMin);
   EXPECT_FALSE(flushes.is_hung_for(Instant() + FlushWaitQueue::kBatchingDelayMax, any));
   EXPECT_TRUE(flushes.is_hung_for(Instant() + FlushWaitQueue::kHungFlushTimeout, any));
 }
