@@ -21,6 +21,10 @@ namespace quorate::listener {
 
 namespace asio = boost::asio;
 
+// The event loop handles this many completions, and then lets other handlers run. It makes no
+// system calls for them, so the number is larger than Poller::kClientsPerHandler.
+constexpr size_t kCompletionsPerHandler = 32;
+
 // Carries tasks in order from the thread of `source` to the thread of `target`. The asio::post() in
 // flush() is the only point at which the two threads synchronize. The number of tasks is bounded,
 // because a stream has at most one read and one write in progress.
@@ -107,10 +111,9 @@ struct IoThreads::Worker {
   asio::io_context context{1};
   std::shared_ptr<Poller> poller;  // belongs to the I/O thread
   size_t streams = 0;              // belongs to the loop's thread
-  // A client has up to two operations in a batch. The loop takes completions at the same pace as
-  // it does from a poller of its own.
-  Mailbox operations{loop, context, 2 * Poller::kClientsPerHandler};
-  Mailbox completions{context, loop, Poller::kClientsPerHandler};
+  // A client has up to two operations in a batch.
+  Mailbox operations{loop, context, 2 * kCompletionsPerHandler};
+  Mailbox completions{context, loop, kCompletionsPerHandler};
   Mailbox upload_completions{context, loop, 1};
   std::thread thread;
 };

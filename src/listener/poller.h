@@ -61,8 +61,9 @@ class Poller : public std::enable_shared_from_this<Poller> {
   void post_completion(Stream::Done done, const IoError& error, size_t size);
 
   static constexpr Token kNone = UINT64_MAX;
-  // One handler of the event loop serves this many clients, and then lets other handlers run.
-  static constexpr size_t kClientsPerHandler = 32;
+  // One handler of the event loop serves this many clients, and then lets other handlers run. Each
+  // message of a write's replication may have to wait for two such handlers.
+  static constexpr size_t kClientsPerHandler = 8;
 
  private:
   // The maximum number of events per epoll_wait(). The next call returns the remaining ones.

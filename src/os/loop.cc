@@ -30,6 +30,10 @@ namespace asio = boost::asio;
 constexpr int kHandlersPerTurn = 512;
 constexpr Duration kClientInputTimeMin = Duration::millis(5);
 constexpr Duration kInputTimeMax = Duration::millis(60);
+// Local reads are answered in the input phase, so busy readers use up all of its time. If work
+// waits for the step phase, such as a write or a follower's read index, this replaces
+// kClientInputTimeMin.
+constexpr Duration kStepDelayMin = Duration::micros(100);
 // The initial and maximum value of spin_score_, a score of how useful busy-polling has been. The
 // score rises by one when polling finds work, and falls by one when it does not.
 constexpr int kSpinScoreMax = 8;
@@ -131,10 +135,15 @@ void Loop::turn() {
 
 void Loop::poll_input(Instant begin) {
   input_deadline_ = begin + kInputTimeMax;
-  client_deadline_ = begin + std::clamp(non_input_time_, kClientInputTimeMin, kInputTimeMax);
+  const Duration client_time = std::clamp(non_input_time_, kClientInputTimeMin, kInputTimeMax);
+  client_deadline_ = begin + client_time;  // frames from peers extend it
+  const Duration yielded_time =
+      client_time - std::clamp(non_input_time_, kStepDelayMin, kInputTimeMax);
   for (int i = 0; i < kHandlersPerTurn && reactor_->context.poll_one() > 0; ++i) {
     ++counters_.handlers;
-    if (clock_.now() >= std::min(client_deadline_, input_deadline_)) {
+    const Instant now = clock_.now();
+    if (now >= std::min(client_deadline_, input_deadline_) ||
+        (now + yielded_time >= client_deadline_ && has_deferred(Phase::kStep))) {
       break;
     }
   }

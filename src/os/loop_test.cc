@@ -98,6 +98,21 @@ TEST(Loop, an_iteration_reads_more_input_if_its_other_phases_take_long) {
   EXPECT_GT(handled_per_turn_max(loop, handler, [&] { work(loop, Duration::millis(40)); }), 10u);
 }
 
+TEST(Loop, busy_clients_do_not_delay_a_waiting_step) {
+  Loop loop;
+  size_t handled = 0;
+  size_t handled_before_step = 0;
+  for (int i = 0; i < 20; ++i) {
+    boost::asio::post(loop.context(), [&] {
+      work(loop, Duration::micros(200));
+      ++handled;
+    });
+  }
+  loop.defer([&] { handled_before_step = handled; });
+  loop.turn();
+  EXPECT_LE(handled_before_step, 1u);
+}
+
 TEST(Loop, peer_input_has_its_own_time_limit_separate_from_that_of_clients) {
   Loop loop;
   const auto handler = [&] {
