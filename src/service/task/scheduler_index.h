@@ -16,9 +16,11 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <unordered_map>
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/status.h"
 #include "service/task/record.h"
 #include "state/machine.h"
@@ -102,6 +104,10 @@ struct Dependent {
 
 struct Pool;
 
+struct TaskNameHash : KeyedHash {
+  using is_transparent = void;
+};
+
 struct Run {
   RunNumber number = {};
   Pool* pool = nullptr;
@@ -123,7 +129,7 @@ struct Run {
   std::map<Sequence, TaskNumber> unfinished_by_sequence =
       {};  // like `ended_by_sequence`, for unfinished tasks
   // The newest task with each name. Only kRollingRun and its predecessors have this index.
-  std::map<std::string, TaskNumber, std::less<>> by_name = {};
+  std::unordered_map<std::string, TaskNumber, TaskNameHash, std::equal_to<>> by_name = {};
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
   // running. They keep their resources and locks until the worker confirms the exit.
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};

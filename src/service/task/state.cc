@@ -15,6 +15,7 @@
 namespace quorate::service::task {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
+  named_task_explainer_ = {};
   runs_.reset_step_budget();
   worker_commands_.reset_search_budget();
   scheduler_.yields().reset(context.yielder);
@@ -119,6 +120,7 @@ bool State::has_subject(std::string_view subject) const { return table_.find(sub
 // ---- snapshots and invariants ------------------------------------------------------------------
 
 void State::restore_begin() {
+  named_task_explainer_ = {};
   table_.restore_begin();
   timers_.clear();
   scheduler_.clear();
@@ -400,12 +402,13 @@ size_t size_of(const TaskView& task) {
   return bytes;
 }
 
-Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query) {
+Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query,
+                       WaitExplainer& explainer) {
   const Result<const Run*> found = scheduler.find_run_with_task(query.pool, query.name);
   RETURN_IF_ERROR(found);
   const Run* const run = *found;
   const Task task = scheduler.task_of(*run, run->by_name.find(query.name)->second);
-  WaitExplainer explainer;
+  explainer.reset_work_limit();
   TaskView view = view_of(scheduler, *run, task, query.details);
   view.why = explain_wait(scheduler, *run, task, explainer);
   view.payload = query.payloads ? task.spec.payload : std::string_view();
@@ -413,9 +416,6 @@ Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query
 }
 
 Answer answer_query(const SchedulerIndex& scheduler, const ListResults& query) {
-  if (!query.name.empty()) {
-    return find_named_task(scheduler, query);
-  }
   const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
@@ -602,6 +602,11 @@ Answer State::query(const Query& query, Stamp) const {
     if constexpr (std::is_same_v<V, History>) {
       return suites_.page(fields);
     } else {
+      if constexpr (std::is_same_v<V, ListResults>) {
+        if (!fields.name.empty()) {
+          return find_named_task(scheduler_, fields, named_task_explainer_);
+        }
+      }
       return answer_query(scheduler_, fields);
     }
   };

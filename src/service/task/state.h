@@ -31,6 +31,7 @@
 #include "service/task/task_lifecycle.h"
 #include "service/task/verbs.h"
 #include "service/task/worker_command_executor.h"
+#include "service/task/worker_matching.h"
 #include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/registry.h"
@@ -105,6 +106,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   TaskLifecycle tasks_{table_, timers_, scheduler_, suites_};
   RunLifecycle runs_{table_, timers_, scheduler_, tasks_};
   WorkerCommandExecutor worker_commands_{table_, timers_, scheduler_, tasks_, runs_};
+  // Clients poll tasks by name, and each explanation examines all workers. A command resets this.
+  mutable WaitExplainer named_task_explainer_;
 };
 
 static_assert(Machine<State> && HasLeases<State>);

@@ -27,9 +27,9 @@ namespace quorate::service::task {
 inline constexpr std::string_view kBackoffWaitReason =
     "the backoff before a retry has not passed yet";
 
-// Explains why tasks are waiting, and caches the explanations for one query. Of all the
-// workers of the pool, it picks the one that comes closest to being able to run the task, and
-// reports what that worker lacks.
+// Explains why tasks are waiting, and caches the explanations. It must not outlive a change of
+// the state. Of all the workers of the pool, it picks the one that comes closest to being able to
+// run the task, and reports what that worker lacks.
 class WaitExplainer {
  public:
   [[nodiscard]] std::vector<WaitReason> explain(const Run& run);
@@ -38,6 +38,8 @@ class WaitExplainer {
   // After that, explanations are empty.
   [[nodiscard]] const WaitReason& explain(const Run& run,
                                           const RequirementClass& requirement_class);
+  // Must be called before each further query.
+  void reset_work_limit() { work_done_ = 0; }
 
  private:
   [[nodiscard]] WaitReason diagnose(const Run& run, const Requirements& requirements);
