@@ -492,9 +492,14 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
   if constexpr (kHooksOf<V>.demand) {
     demand = retained->verb->demand();
   }
+  bool only_takes = false;
+  if constexpr (kHooksOf<V>.only_takes) {
+    only_takes = retained->verb->only_takes() && retained->options.fence.none();
+  }
   return {.group = group,
           .subject = subject_of_wait(*retained->verb),
           .demand = demand,
+          .only_takes = only_takes,
           .deadline = retained->options.wait_until,
           .attempt =
               [retained, on_attempt_answer, send](uint64_t id) {

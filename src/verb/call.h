@@ -8,6 +8,8 @@
 //   is_empty(answer)          The verb may wait until its answer is not empty (waiters.h).
 //   on_empty()                Called after an attempt with an empty answer, to remove the parts of
 //                             the command that the next attempt must not repeat.
+//   only_takes()              True if the command has no effect while nothing is ready, so that a
+//                             wait may begin without an attempt.
 //   is_at_most_once()         True if an attempt with an unknown outcome must end the wait.
 //   demand()                  The maximum number of items that a blocked command takes. Default: 1.
 //   undo(answer)              Returns the command that gives back what a client did not receive,

@@ -24,6 +24,7 @@ constexpr Hooks defined_hooks() {
   hooks.subject = requires(const V& verb) { verb.subject(); };
   hooks.demand = requires(const V& verb) { verb.demand(); };
   hooks.on_empty = requires(V verb) { verb.on_empty(); };
+  hooks.only_takes = requires(const V& verb) { verb.only_takes(); };
   hooks.is_at_most_once = requires(const V& verb) { verb.is_at_most_once(); };
   hooks.undo = requires(const V& verb, typename V::Answer answer) { verb.undo(answer); };
   hooks.epoch = requires(const V& verb) { verb.epoch(); };

@@ -117,6 +117,7 @@ struct Hooks {
   bool subject = false;
   bool demand = false;
   bool on_empty = false;
+  bool only_takes = false;
   bool is_at_most_once = false;
   bool undo = false;
   bool epoch = false;

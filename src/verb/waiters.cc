@@ -19,6 +19,8 @@ constexpr Duration kLeaderPollIntervalMin = Duration::millis(20);
 constexpr Duration kLeaderPollIntervalMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
+// A client may begin to wait without an attempt if the local replica is at most this far behind.
+constexpr Duration kReplicaStalenessMax = Duration::millis(250);
 // One scan of a group checks at most this many of the objects (such as queues) that clients wait
 // for. Each check may take 0.1 ms.
 constexpr size_t kObjectsPerScanMax = 32;
@@ -64,8 +66,25 @@ uint64_t Waiters::add(Wait wait) {
   if (blocked->wait.deadline != Instant()) {
     deadlines_.emplace(blocked->wait.deadline, id);
   }
-  attempt(id);
+  if (is_attempt_useless(blocked->wait)) {
+    groups_[blocked->wait.group].queues[blocked->wait.subject].idle.insert(id);
+    wake();
+  } else {
+    attempt(id);
+  }
   return id;
+}
+
+// An attempt is a replicated write. If this replica lacks the entry that has made an item ready,
+// applying that entry wakes the client. A replica that is far behind would delay it, though.
+bool Waiters::is_attempt_useless(const Wait& wait) const {
+  if (!wait.only_takes || wait.deadline == Instant()) {
+    return false;
+  }
+  const LocalReadView view = proposer_.read_here(
+      wait.group, service_,
+      {.consistency = Consistency::kBounded, .staleness_bound = kReplicaStalenessMax});
+  return view.machine != nullptr && view.machine->ready(wait.subject) == 0;
 }
 
 uint64_t Waiters::add_any(std::vector<Wait> waits) {

@@ -39,8 +39,9 @@ class Waiters final : public Polled, private AppliedListener {
   struct Wait {
     GroupId group = {};
     std::string subject = {};
-    uint64_t demand = 1;    // the number of ready items that an attempt may take
-    Instant deadline = {};  // the deadline; zero means one attempt and no waiting
+    uint64_t demand = 1;      // the number of ready items that an attempt may take
+    bool only_takes = false;  // an attempt has no effect while nothing is ready
+    Instant deadline = {};    // the deadline; zero means one attempt and no waiting
     // Sends the client's command or query once. The handler of the response must call end_attempt()
     // with `id`, unless alive() has become false.
     UniqueFunction<void(uint64_t id)> attempt = {};
@@ -64,8 +65,8 @@ class Waiters final : public Polled, private AppliedListener {
   Waiters& operator=(const Waiters&) = delete;
 
   [[nodiscard]] bool is_full() const { return waits_.size() >= size_max_; }
-  // Adds a blocked client, and sends its command at once. Each such sending is an "attempt".
-  // Returns the id for cancel().
+  // Adds a blocked client, and sends its command at once, unless the local replica shows that it
+  // would have no effect. Each such sending is an "attempt". Returns the id for cancel().
   // REQUIRES: !is_full().
   uint64_t add(Wait wait);
   // Adds a client that can be served by any of several groups, for example by any partition of a
@@ -142,6 +143,7 @@ class Waiters final : public Polled, private AppliedListener {
 
   void on_applied(GroupId group) override;
   void begin(uint64_t client, std::vector<Wait> waits);
+  [[nodiscard]] bool is_attempt_useless(const Wait& wait) const;
   void attempt(uint64_t id);
   [[nodiscard]] bool may_attempt(const BlockedClient& blocked) const;
   [[nodiscard]] bool should_skip(GroupId group);

@@ -70,6 +70,17 @@ TEST_F(QueueApiTest, a_client_that_does_not_wait_is_answered_at_once) {
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
+TEST_F(QueueApiTest, waiting_for_an_empty_queue_writes_nothing) {
+  send("x");
+  (void)consume(a);
+  const Index before = group.index;
+  (void)consume(b);
+  EXPECT_EQ(group.index, before);
+  send("y");
+  group.tell();
+  EXPECT_EQ(b, "y");
+}
+
 TEST_F(QueueApiTest, one_command_acknowledges_a_message_and_delivers_the_next_of_its_key) {
   (void)call(Produce{"q", {{.body = "x", .key = "k"}, {.body = "y", .key = "k"}}});
   (void)consume(a);
@@ -200,6 +211,7 @@ TEST_F(QueueApiTest, a_message_that_no_client_received_is_requeued_without_count
 }
 
 TEST_F(QueueApiTest, a_response_after_the_api_is_destroyed_is_harmless) {
+  send("x");
   group.holds_answers = true;
   {
     Api<State> other(group);

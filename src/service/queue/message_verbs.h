@@ -223,6 +223,7 @@ struct Consume {
                 .subject = true,
                 .demand = true,
                 .on_empty = true,
+                .only_takes = true,
                 .is_at_most_once = true,
                 .undo = true}};
   static constexpr Rule kLimit = {.min = 1,
@@ -255,6 +256,7 @@ struct Consume {
     return answer.messages.empty() && answer.stale.empty();
   }
   void on_empty() { ack.clear(); }
+  [[nodiscard]] bool only_takes() const { return ack.empty(); }
   [[nodiscard]] bool is_at_most_once() const { return removes; }
   [[nodiscard]] inline Nack undo(const ConsumeResult& answer) const;
   bool operator==(const Consume&) const = default;
