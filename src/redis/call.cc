@@ -259,8 +259,10 @@ Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {
   // Nested commands never block, and cannot be run again by themselves.
   const bool may_block = std::exchange(context.may_block, false);
   const bool defers_large_reply = std::exchange(context.defers_large_reply, false);
+  const bool is_nested = std::exchange(context.is_nested, true);
   const size_t begin = out.out().size();
   const Outcome outcome = execute(context, *inner, words, out);
+  context.is_nested = is_nested;
   context.may_block = may_block;
   context.defers_large_reply = defers_large_reply;
   if (is_counted) {
@@ -367,11 +369,14 @@ void Call::require_reply_room(size_t bytes) const {
     abort_with(Outcome::kLargeReply);
   }
   std::string limit = std::to_string(reply.weight_max() >> 20) + " MiB";
+  std::string_view advice = paging_advice(command);
   if (context.store != nullptr && reply.weight_max() == limits::kRedisReplyBytesMax) {
     limit += ", the limit for scripts and for requests that write";
+    if (command.group == "list" && context.level >= kLevel3.number()) {
+      advice = "to drain the list, use LPOP with a count, which returns as many elements as fit";
+    }
   }
-  fail("TOOLARGE the response would have more than " + limit + "; " +
-       std::string(paging_advice(command)));
+  fail("TOOLARGE the response would have more than " + limit + "; " + std::string(advice));
 }
 
 void Call::abort_with(Outcome outcome) {

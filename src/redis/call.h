@@ -34,6 +34,7 @@ class Yielder;
 namespace quorate::redis {
 
 class Interpreter;
+class ScanCursors;
 
 inline constexpr char kSyntaxError[] = "ERR syntax error";
 inline constexpr char kNotAFloat[] = "ERR value is not a valid float";
@@ -132,12 +133,14 @@ struct BatchContext {
   // EXPIREAT, would then take effect at the wrong moment, and are refused. The client's node
   // decides this, and the log carries its decision to all replicas.
   bool is_clock_skewed = false;
-  // These two are only set during speculative execution, in which the leader runs a script and then
-  // undoes it. Each write command of the script that changes something is appended to `effects`.
-  // The log stores these commands instead of the script, so followers never run Lua.
+  // These three are only set during speculative execution, in which the leader runs a script and
+  // then undoes it. Each write command of the script that changes something is appended to
+  // `effects`. The log stores these commands instead of the script, so followers never run Lua.
   Interpreter* interpreter = nullptr;
   std::string* effects = nullptr;
+  ScanCursors* script_cursors = nullptr;  // in the leader's memory, so only for nested commands
 
+  bool is_nested = false;  // true while Call::run() runs a command of a script
   std::optional<BlockedResult> blocked = {};
   // Holds the error if a command has hit a limit that Redis does not have, such as a quota. Redis
   // applications do not expect such an error in the middle of a script or transaction, so the whole

@@ -163,6 +163,7 @@ ScanOptions scan_options(Call& call, size_t at, bool has_type) {
       options.count = static_cast<uint64_t>(count);
     } else if (call.is_keyword(at, "match")) {
       options.pattern = GlobPattern(call, call[at + 1]);
+      options.prefix = literal_prefix(call[at + 1]);
     } else if (call.command.name == "hscan" && call.is_keyword(at, "novalues")) {
       --at;  // this option has no value
     } else {

@@ -101,6 +101,7 @@ struct ScanOptions {
   GlobPattern pattern;
   uint64_t count = 10;
   std::optional<std::string_view> type = {};
+  std::string prefix = {};  // every name that matches `pattern` begins with it
 };
 // Parses the scan options MATCH and COUNT from argument `at` on, and TYPE if `has_type` is true.
 // NOVALUES is accepted for HSCAN, but the caller must check for that option itself.

@@ -158,6 +158,7 @@ void set_subscribers(Call& call) {
   } else {
     rows.put(name, value);
   }
+  call.store().wake_followers();
   call.reply.integer(static_cast<int64_t>(call.context.view.revision()));
 }
 

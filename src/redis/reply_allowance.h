@@ -37,12 +37,18 @@ class ReplyAllowance {
 
   explicit ReplyAllowance(size_t bytes = kWriteBytes) : bytes_left_(bytes) {}
 
+  // Starts a part of the reply, such as the entries of one stream. Its elements, except for the
+  // first, must leave `reserved_bytes` for the later parts.
+  void begin_part(size_t reserved_bytes) {
+    reserved_bytes_ = reserved_bytes;
+    part_has_element_ = false;
+  }
   // Counts an element of this size, unless it does not fit. The first element always fits.
   [[nodiscard]] bool try_add(size_t bytes) {
-    if (has_element_ && bytes > bytes_left_) {
+    if (has_element_ && bytes + (part_has_element_ ? reserved_bytes_ : 0) > bytes_left_) {
       return false;
     }
-    has_element_ = true;
+    has_element_ = part_has_element_ = true;
     deduct(bytes);
     return true;
   }
@@ -51,7 +57,9 @@ class ReplyAllowance {
 
  private:
   size_t bytes_left_;
+  size_t reserved_bytes_ = 0;
   bool has_element_ = false;
+  bool part_has_element_ = false;
 };
 
 }  // namespace quorate::redis

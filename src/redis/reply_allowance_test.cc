@@ -66,10 +66,9 @@ TEST_F(Backlog, stream_consumers_get_the_entries_that_fit) {
   EXPECT_EQ(harness_("xgroup create x g 0") + harness_("xgroup create y g 0"), "+OK+OK");
   EXPECT_TRUE(harness_("xrange x - + count 100").starts_with("-TOOLARGE"));
   EXPECT_EQ(letters_of("xread count 100 streams x 0"), "abcdefghijklmno");
-  EXPECT_EQ(letters_of("xreadgroup group g c count 100 streams x y > >"), "abcdefghijklmn");
-  EXPECT_EQ(letters_of("xreadgroup group g c count 100 streams x y > >"), "opqa");
-  EXPECT_EQ(letters_of("xreadgroup group g c streams x y 0 0"), "abcdefghijklmn");
-  EXPECT_TRUE(harness_.last.replies.starts_with("*1\r\n")) << "y must not appear to be empty";
+  EXPECT_EQ(letters_of("xreadgroup group g c count 100 streams x y > >"), "abcdefghijklma");
+  EXPECT_EQ(letters_of("xreadgroup group g c count 100 streams x y > >"), "nopq");
+  EXPECT_EQ(letters_of("xreadgroup group g c streams x y 0 0"), "abcdefghijklma");
   EXPECT_TRUE(harness_("xautoclaim x g d 0 0").starts_with("*3 1-14 *14 "));
   EXPECT_EQ(harness_("xpending x g"), "*4 :17 1-0 1-16 *2 *2 c 3 *2 d 14");
   std::string claim = "xclaim x g e 0";
@@ -80,6 +79,28 @@ TEST_F(Backlog, stream_consumers_get_the_entries_that_fit) {
   EXPECT_EQ(harness_("xpending x g"), "*4 :17 1-0 1-16 *2 *2 d 3 *2 e 14");
   EXPECT_EQ(letters_of("xreadgroup group g f claim 0 streams x >"), "abcdefghijklmn");
   EXPECT_EQ(letters_of("xreadgroup group g f claim 0 streams x >"), "opqabcdefghijk");
+}
+
+TEST_F(Backlog, a_stream_whose_first_entry_does_not_fit_is_left_out_and_does_not_look_empty) {
+  const std::string value(limits::kValueBytesMax - 100, 'v');
+  for (const std::string key : {"x", "y"}) {
+    harness_("xadd " + key + " 1 f " + value);
+    harness_("xgroup create " + key + " g 0");
+    harness_("xreadgroup group g c streams " + key + " >");
+  }
+  harness_("xreadgroup group g c streams x y 0 0");
+  EXPECT_TRUE(harness_.last.replies.starts_with("*1\r\n"));
+}
+
+TEST(reply_allowance, only_the_first_element_of_a_part_may_use_the_reserved_bytes) {
+  ReplyAllowance allowance(100);
+  allowance.begin_part(30);
+  EXPECT_TRUE(allowance.try_add(40) && allowance.try_add(30));
+  EXPECT_FALSE(allowance.try_add(1));
+  allowance.begin_part(20);
+  EXPECT_TRUE(allowance.try_add(30));
+  allowance.begin_part(0);
+  EXPECT_FALSE(allowance.try_add(1));
 }
 
 }  // namespace

@@ -176,6 +176,8 @@ class Store : public StoreView {
   virtual void erase_rows(std::span<const state::Table::Cursor> rows) = 0;
   // Publishes a message to the subscribers on all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
+  // Has the followers apply this command without delay, because a client at one of them waits.
+  virtual void wake_followers() = 0;
   // Keeps a blocking pop from losing elements. `command` is an encoded command that puts the popped
   // elements back. The group runs `command` unless the client's node confirms delivery of the
   // reply.

@@ -174,6 +174,9 @@ class HeartbeatView {
 // The special query that SCRIPT KILL sends. It makes the leader abort its current speculative
 // execution, such as a running script. The answer is ok, or not_found if nothing is running.
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
+// The special query that WAIT sends, followed by a log index as a varint. The leader answers with
+// the status ok, and then the number of followers that have persisted that entry as a varint.
+inline constexpr std::string_view kReplicationQuery = "\xfb";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
 // leader to propose, or a time to wait.

@@ -123,7 +123,9 @@ void PubSubWorkload::run_subscriber(Subscriber& subscriber) {
   } else if (choice < 10) {
     subscriber.connection->stall(world_.random_between(Duration(), Duration::seconds(1)));
   } else if (choice < 50) {
-    toggle_subscription(subscriber, prng_.below(kChannels));
+    for (int64_t pipelined = prng_.between(1, 3); pipelined > 0; --pipelined) {
+      toggle_subscription(subscriber, prng_.below(kChannels));
+    }
   }
 }
 

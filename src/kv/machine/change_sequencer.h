@@ -97,7 +97,7 @@ class ChangeSequencer {
   // The time of the current command.
   [[nodiscard]] Stamp command_time() const { return command_time_; }
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
-  // command such as BLPOP. It is local to this replica.
+  // command such as BLPOP or SUBSCRIBE. It is local to this replica.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   [[nodiscard]] bool is_speculating() const { return is_speculating_; }
 

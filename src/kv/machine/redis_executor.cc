@@ -64,6 +64,15 @@ bool can_be_undone(const Command& command) {
          !std::holds_alternative<DropIndex>(command);
 }
 
+// The first cursor depends on the time, so that a cursor of an earlier leader is rejected. It has
+// at most 14 digits, which is as many as Lua's tostring() keeps.
+std::unique_ptr<redis::ScanCursors> new_script_cursors(Stamp now) {
+  constexpr size_t kOpenBytesMax = 1024 * 1024;
+  auto cursors = std::make_unique<redis::ScanCursors>(kOpenBytesMax);
+  cursors->set_next_cursor((mix64(static_cast<uint64_t>(now.micros())) >> 18) + 1);
+  return cursors;
+}
+
 Answer answer_of(Result<RedisBatchResult> result) {
   if (!result.ok()) {
     return result.status();
@@ -251,9 +260,11 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
     digest_ = keys_.digest();
     if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
       interpreter_ = make_interpreter_();
+      script_cursors_ = new_script_cursors(context.at);
     }
     batch_context.yielder = &yielder;
     batch_context.interpreter = interpreter_.get();
+    batch_context.script_cursors = script_cursors_.get();
     batch_context.effects = &effects_;
   }
   // A transaction uses store.begin(), so that the quota is checked once, at its commit. Pipelined

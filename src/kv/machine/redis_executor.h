@@ -30,6 +30,7 @@
 #include "kv/machine/large_reply.h"
 #include "kv/machine/prefetching_reader.h"
 #include "kv/machine/undo_log.h"
+#include "redis/cursors.h"
 #include "redis/interpreter.h"
 
 namespace quorate::kv {
@@ -140,6 +141,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   const redis::WorkBudget budget_;
   LargeReplyStore* const large_replies_;
   std::unique_ptr<redis::Interpreter> interpreter_;
+  std::unique_ptr<redis::ScanCursors> script_cursors_;  // created together with interpreter_
 
   Yielder* yielder_ = nullptr;  // lets the current command pause; may be null
   // True if a blocking pop in the current batch has removed an element. The reply could get lost,
@@ -190,6 +192,7 @@ class RedisStore final : public redis::Store {
   void insert_rows(std::span<const Table::Entry> rows) override;
   void erase_rows(std::span<const Table::Cursor> rows) override;
   void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
+  void wake_followers() override { executor_.sequencer_.bump_wake_count(); }
   void add_unacked_pop(redis::DbIndex db, std::string_view command) override;
   void begin() override;
   [[nodiscard]] Status commit() override;

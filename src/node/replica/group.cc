@@ -129,6 +129,13 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
         answer);
     return read.done(Status(), answer, state_.origin());
   }
+  if (read.body.starts_with(state::kReplicationQuery) && read.caching_node.none()) {
+    Reader reader(std::string_view(read.body).substr(state::kReplicationQuery.size()));
+    std::string answer;
+    state::encode_status(Status(), answer);
+    Writer(answer).varint(followers_with(reader.id<Index>()));
+    return read.done(Status(), answer, state_.origin());
+  }
   if (const std::optional<TimedOutRequest> timed_out =
           decode_timeout_query(read.body, context_.now)) {
     std::string answer;
@@ -139,6 +146,15 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
     return read.done(Status(), answer, state_.origin());
   }
   read_path_.add(std::move(read), mode);
+}
+
+// A deposed leader may have another entry at this index, but cannot have committed it.
+size_t Group::followers_with(Index index) const {
+  if (!is_leader() || log_.commit() < index) {
+    return 0;
+  }
+  return static_cast<size_t>(std::ranges::count_if(
+      raft().peers(), [index](const raft::PeerView& peer) { return peer.match >= index; }));
 }
 
 // A change of leader explains a failure, and the new leader may well be serving.

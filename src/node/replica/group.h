@@ -251,6 +251,7 @@ class Group final : public Tickable,
   // Returns false if this replica knows that the request must not make its node unready
   // (timeouts.h). If the timeout may be self-inflicted, only the leader's `true` is final.
   [[nodiscard]] bool counts_timeout(const TimedOutRequest& request) const;
+  [[nodiscard]] size_t followers_with(Index index) const;
   [[nodiscard]] bool is_leader() const { return log_.is_leader(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;

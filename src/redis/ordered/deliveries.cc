@@ -53,8 +53,13 @@ class XreadCommand {
   void run();
 
  private:
+  static constexpr size_t kArrayHeadersBytes = 16;
+  static constexpr size_t kIntegerBytesMax = 23;
+
   size_t read_option(size_t at);
   [[nodiscard]] EntryId read_position(size_t index) const;
+  [[nodiscard]] std::vector<size_t> bytes_to_reserve() const;
+  [[nodiscard]] size_t first_entry_bytes(std::string_view key, EntryId after) const;
   // These functions append a stream's entries with ids above `after` to the reply. They return
   // false if the stream has nothing new, or if not even one entry fits. The caller must then
   // discard their output, because an empty list would tell the client that it has read everything.
@@ -174,8 +179,10 @@ void XreadCommand::run() {
   if (!has_group_) {
     allowance_ = allowance_of_read(call_, count_max_ != UINT64_MAX);
   }
+  const std::vector<size_t> reserved_bytes = bytes_to_reserve();
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
+    allowance_.begin_part(index < reserved_bytes.size() ? reserved_bytes[index] : 0);
     const ReplyWriter::Savepoint before = reply.savepoint();
     if (serve(keys_[index], positions_[index])) {
       ++served;
@@ -201,6 +208,55 @@ void XreadCommand::run() {
     call_.block(std::move(blocked));
   }
   reply.null_array();
+}
+
+// Returns the room that each stream but the last must leave for one entry of every later stream.
+// Otherwise a backlog in one stream would starve the later ones.
+std::vector<size_t> XreadCommand::bytes_to_reserve() const {
+  if (call_.context.level < kLevel3.number() || allowance_.bytes_left() == SIZE_MAX) {
+    return {};
+  }
+  const LookupCounters lookups = call_.context.lookups;
+  std::vector<size_t> reserved_bytes(keys_.size() - 1);
+  size_t sum = 0;
+  for (size_t index = keys_.size() - 1; index > 0; --index) {
+    if (const size_t bytes = first_entry_bytes(keys_[index], positions_[index]); bytes > 0) {
+      sum += bytes + bulk_bytes(keys_[index]) + kArrayHeadersBytes + 2 * kIntegerBytesMax;
+    }
+    reserved_bytes[index - 1] = sum;
+  }
+  call_.context.lookups = lookups;  // serve() counts these keys as hits or misses
+  return reserved_bytes;
+}
+
+// Returns an upper bound for the first entry that serve() will write, or zero if there is none.
+size_t XreadCommand::first_entry_bytes(std::string_view key, EntryId after) const {
+  Stream stream(call_, key);
+  const auto bytes_of_pending = [&stream](const CollectionRows::Cursor& at) -> size_t {
+    if (!at.valid()) {
+      return 0;
+    }
+    const EntryId id = EntryId::of_row(at.name().substr(at.name().size() - EntryId::kRowBytes));
+    return stream.reply_bytes_of(id).value_or(StreamEntry::kEmptyEntryReplyBytes);
+  };
+  size_t bytes = 0;
+  if (has_group_) {
+    const ConsumerGroup group(stream, *group_);
+    if (after != kLargestId) {
+      return bytes_of_pending(group.pending_of(consumer_).at_or_after(after.next().row()));
+    }
+    if (idle_millis_min_.has_value()) {
+      bytes = bytes_of_pending(group.idle_index().first());
+    }
+    after = group.last_id;
+  }
+  if (stream.id_at(SequenceSide::kLast) > after) {
+    stream.for_each(after.next(), kLargestId, SequenceSide::kFirst, [&](const StreamEntry& entry) {
+      bytes = std::max(bytes, entry.reply_bytes());
+      return false;
+    });
+  }
+  return bytes;
 }
 
 bool XreadCommand::serve(std::string_view key, EntryId after) {
@@ -291,7 +347,6 @@ void XreadCommand::retry_within(int64_t millis) {
 }
 
 void XreadCommand::write_key(std::string_view key) {
-  constexpr size_t kArrayHeadersBytes = 16;
   allowance_.deduct(bulk_bytes(key) + kArrayHeadersBytes);
   if (call_.reply.protocol() == 2) {
     call_.reply.array(2);
@@ -302,7 +357,6 @@ void XreadCommand::write_key(std::string_view key) {
 // With CLAIM, each entry also has its idle time and the number of its earlier deliveries.
 bool XreadCommand::write_entry(const Stream& stream, const StreamEntry& entry,
                                const PendingEntry* previous) {
-  constexpr size_t kIntegerBytesMax = 23;
   const size_t extra_elements = idle_millis_min_.has_value() ? 2 : 0;
   if (!allowance_.try_add(entry.reply_bytes() + extra_elements * kIntegerBytesMax)) {
     return false;

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/limits.h"
+#include "redis/cursors.h"
 #include "redis/families.h"
 #include "redis/messages.h"
 #include "redis/plain/hash.h"
@@ -13,6 +14,8 @@ namespace quorate::redis::plain {
 namespace {
 
 constexpr char kSameKey[] = "ERR source and destination objects are the same";
+// The memory that is charged for a key in a page of SCAN, in addition to its length.
+constexpr size_t kCollectedKeyBytes = 32;
 
 void del(Call& call) {
   call.reply.integer(std::ranges::count_if(call.arguments.subspan(1),
@@ -274,12 +277,16 @@ IndexRange ranks_of_keys(const Call& call) {
   return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
 }
 
+bool is_selected(const ScanOptions& options, std::string_view name, Type type) {
+  return (!options.type.has_value() || equals_ignore_case(*options.type, name_of(type))) &&
+         options.pattern.matches(name);
+}
+
 void write_keys(Call& call, const ScanOptions& options) {
   const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   size_t count = 0;
   for_each_key(call, call.context.db, {}, [&](std::string_view name, Type type) {
-    if ((!options.type.has_value() || equals_ignore_case(*options.type, name_of(type))) &&
-        options.pattern.matches(name)) {
+    if (is_selected(options, name, type)) {
       call.reply.bulk(name);
       ++count;
     }
@@ -290,11 +297,53 @@ void write_keys(Call& call, const ScanOptions& options) {
 
 void match_keys(Call& call) { write_keys(call, {GlobPattern(call, call[1])}); }
 
-// Implements SCAN inside a script or transaction, where it returns all keys in one page. Any other
-// SCAN is handled by the connection layer, which supports cursors.
+// Writes one page of a script's SCAN. A cursor stands for the table key at which the next page
+// begins, so deleting keys does not move it. Only the leader runs a script, and the replicas get
+// its writes, so they never depend on these cursors.
+void write_scan_page(Call& call, uint64_t cursor, const ScanOptions& options) {
+  ScanCursors& cursors = *call.context.script_cursors;
+  const std::string database = call.context.view.keys_prefix(call.context.db);
+  const std::string position = cursor == 0 ? database : cursors.find(cursor).value_or("");
+  Call::require(position.starts_with(database), "ERR invalid cursor");
+  const std::string_view first = std::max<std::string_view>(
+      std::string_view(position).substr(database.size()), options.prefix);
+  std::vector<std::string> keys;
+  uint64_t keys_left = options.count;
+  uint64_t next = 0;
+  for_each_key(call, call.context.db, first, [&](std::string_view name, Type type) {
+    if (!name.starts_with(options.prefix)) {
+      return false;
+    }
+    if (keys_left-- == 0) {
+      next = cursors.remember(call.context.view.keyspace(), database + std::string(name));
+      return false;
+    }
+    if (is_selected(options, name, type)) {
+      call.allocate(name.size() + kCollectedKeyBytes);
+      keys.emplace_back(name);
+    }
+    return true;
+  });
+  call.reply.array(2);
+  call.reply.bulk(std::to_string(next));
+  call.reply.array(keys.size());
+  for (const std::string& key : keys) {
+    call.reply.bulk(key);
+  }
+}
+
+// Implements SCAN inside a script or a transaction. Any other SCAN is handled by the connection
+// layer. Every replica may run a transaction, so its SCAN has no cursors, and returns all keys.
 void scan_keys(Call& call) {
-  (void)scan_cursor(call, 1);
+  const uint64_t cursor = scan_cursor(call, 1);
   const ScanOptions options = scan_options(call, 2, true);
+  if (call.context.level >= kLevel3.number()) {
+    if (call.context.is_nested) {
+      return write_scan_page(call, cursor, options);
+    }
+    Call::require(cursor == 0,
+                  "ERR invalid cursor; inside MULTI, SCAN returns all keys and needs the cursor 0");
+  }
   call.reply.array(2);
   call.reply.bulk("0");
   write_keys(call, options);

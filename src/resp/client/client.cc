@@ -30,12 +30,15 @@ constexpr char kCannotBlock[] =
     "ERR a command after ONCE, FENCE or READ cannot wait for data; use a non-blocking command";
 
 // Runs a handler that replies at once, and times it for SLOWLOG, because some handlers are slow,
-// such as COMMAND DOCS. Fast commands, logins and administrative commands are not timed.
+// such as COMMAND DOCS. Logins and administrative commands may contain passwords, and are not
+// timed. Fast commands are timed only if the threshold is so low that they can exceed it.
 void run_timed(Client& client, const CommandSpec& spec, Arguments arguments, ReplyWriter& reply) {
-  if ((spec.flags & (kFast | kNoAuth | kAdmin)) != 0) {
+  constexpr Duration kFastCommandTimeMax = Duration::micros(100);
+  Context& context = client.context();
+  if ((spec.flags & (kNoAuth | kAdmin)) != 0 ||
+      ((spec.flags & kFast) != 0 && context.slow_threshold > kFastCommandTimeMax)) {
     return spec.action.run(client, arguments, reply);
   }
-  Context& context = client.context();
   const Instant started_at = context.clock.now();
   spec.action.run(client, arguments, reply);
   if (const Duration time = context.clock.now() - started_at; time >= context.slow_threshold) {
@@ -85,11 +88,6 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
   // In the common case, none of the checks in admission_error() can fail, so skip the call.
   if (context_.authenticator != nullptr || is_in_push_mode() || (spec.flags & kNoInline) != 0 ||
       arguments.size() > kHandlerArgumentsMax) {
-    // A RESP2 subscriber may only send a few commands. An UNSUBSCRIBE in flight may be about to
-    // lift that restriction, so wait for it before checking this command.
-    if (subscriber_.state() == Subscriber::State::kUnsubscribing) {
-      return AcceptResult::kLater;
-    }
     error = admission_error(*entry, arguments);
     if (!error.empty()) {
       ++entry->rejected;
@@ -397,6 +395,13 @@ std::optional<ReplyTicket> Client::begin_exclusive() {
     return std::nullopt;
   }
   return begin(Ordering::kExclusive);
+}
+
+std::optional<ReplyTicket> Client::begin_subscription_change() {
+  if (!may_begin(Ordering::kSubscriptions)) {
+    return std::nullopt;
+  }
+  return begin(Ordering::kSubscriptions);
 }
 
 // ---- data commands: checks and routes -----------------------------------------------------------

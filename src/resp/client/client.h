@@ -67,7 +67,6 @@ class Client final : public Session {
   void on_disconnect() override;
   void on_sweep() override;
   void on_error(std::string_view command, std::string_view text) override;
-  [[nodiscard]] bool is_waiting() const override { return cancel_wait_ || is_blocked(); }
 
   // ---- parts and state --------------------------------------------------------------------------
   [[nodiscard]] Context& context() { return context_; }
@@ -123,6 +122,7 @@ class Client final : public Session {
   [[nodiscard]] std::optional<ReplyTicket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                        size_t bytes = 0);
   [[nodiscard]] std::optional<ReplyTicket> begin_exclusive();
+  [[nodiscard]] std::optional<ReplyTicket> begin_subscription_change();
 
   // ---- commands that wait, possibly for long ----------------------------------------------------
   // Marks the current command as waiting, such as for a lock. `cancel_wait` is called if the client
@@ -132,7 +132,11 @@ class Client final : public Session {
     revocations_before_wait_ = login_.revocations();
   }
   void end_wait() { cancel_wait_ = nullptr; }
+  // True if the client has stopped sending, so that a command must not begin an endless wait.
+  [[nodiscard]] bool is_disconnected() const { return is_disconnected_; }
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
+  // True if the current command waits for data, a lock, followers, or the end of a CLIENT PAUSE.
+  [[nodiscard]] bool is_waiting() const override { return cancel_wait_ || is_blocked(); }
   // Ends the wait of a blocking command such as BLPOP. The client gets `error`, or the reply for a
   // timeout if `error` is empty. REQUIRES: is_blocked().
   void unblock(std::string_view error) {
@@ -175,10 +179,11 @@ class Client final : public Session {
 
  private:
   enum class Ordering : uint8_t {
-    kPipelined,  // data commands; the Pipeline of each group keeps their order
-    kReads,      // kConcurrent reads
-    kWrites,     // kConcurrent writes
-    kExclusive,  // runs alone: no other command is in flight
+    kPipelined,      // data commands; the Pipeline of each group keeps their order
+    kReads,          // kConcurrent reads
+    kWrites,         // kConcurrent writes
+    kSubscriptions,  // SUBSCRIBE, UNSUBSCRIBE and their relatives
+    kExclusive,      // runs alone: no other command is in flight
   };
 
   void audit_call(const CommandTable::Entry& entry) const;

@@ -12,9 +12,9 @@
 #include "kv/client/watches.h"
 #include "listener/poll_timer.h"
 #include "meta/api.h"
+#include "redis/cursors.h"
 #include "resp/client/backend.h"
 #include "resp/client/blocked_pop.h"
-#include "resp/client/cursors.h"
 #include "resp/client/diagnostics.h"
 #include "resp/client/topology.h"
 #include "resp/commands/command_table.h"
@@ -136,7 +136,7 @@ struct Context : Backend {
   Sentinel sentinel{*this, topology, subscribers};
   WaitQueues wait_queues{feed};
   UnackedPops unacked_pops{*this};
-  ScanCursors cursors;
+  redis::ScanCursors cursors;
   SlowLog slow_log;
   MonitorClients monitors;
   ClientPause pause{*this};

@@ -59,7 +59,7 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   const uint32_t flags = entry.spec->flags;
   const bool is_cluster_read = !runs_in_state_machine && (flags & kAfterCommit) != 0;
   const bool is_slow = !runs_in_state_machine && (flags & kFast) == 0;
-  const bool is_immediate = entry.spec->action.routing == ExecutionKind::kImmediate;
+  const bool is_immediate = entry.spec->action.run != nullptr;
   if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || is_cluster_read || is_immediate)) {
     ++entry.rejected;
     return "ERR Command not allowed inside a transaction";
@@ -229,7 +229,7 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
     }
     const Arguments arguments = exec.contents->arguments_of(*next);
     const DispatchSpec& action = next->entry->spec->action;
-    if (action.routing == ExecutionKind::kImmediate) {
+    if (action.run != nullptr) {
       connection.finish(part[1], [&](ReplyWriter& reply) { action.run(client, arguments, reply); });
     } else {
       action.start(client, arguments, part[1]);

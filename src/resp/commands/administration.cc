@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Implements the server commands: CONFIG, TIME, ROLE, WAIT, and those that exist only so that
+// Implements the server commands: CONFIG, TIME, ROLE, and those that exist only so that
 // monitoring tools can connect. The command table entries of INFO and COMMAND are here too.
 #include <algorithm>
 
@@ -47,60 +47,6 @@ void run_replicaof(Client& client, Arguments arguments, ReplyWriter& reply) {
 
 void run_debug(Client&, Arguments, ReplyWriter& reply) {
   reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
-}
-
-// Returns how many followers are guaranteed to have each acknowledged write: a majority minus the
-// leader. If the Raft groups differ in size, the smallest group counts.
-int64_t followers_with_writes(Client& client) {
-  size_t minimum = SIZE_MAX;
-  for (const SlotRangeView& slots : client.context().topology.view().slots) {
-    minimum = std::min(minimum, (slots.followers.size() + 1) / 2);
-  }
-  if (minimum == SIZE_MAX) {
-    return 0;
-  }
-  return static_cast<int64_t>(minimum);
-}
-
-std::string_view wait_timeout_error(std::string_view word) {
-  int64_t timeout = 0;
-  if (!parse_integer(word, timeout)) {
-    return "ERR timeout is not an integer or out of range";
-  }
-  return timeout < 0 ? "ERR timeout is negative" : "";
-}
-
-// Every acknowledged write is already on the disks of a majority, so WAIT returns at once.
-void run_wait(Client& client, Arguments arguments, ReplyWriter& reply) {
-  if (int64_t wanted = 0; !parse_integer(arguments[1], wanted)) {
-    reply.error(kNotAnInteger);
-  } else if (const std::string_view error = wait_timeout_error(arguments[2]); !error.empty()) {
-    reply.error(error);
-  } else {
-    reply.integer(followers_with_writes(client));
-  }
-}
-
-// WAITAOF returns at once, because a majority has already synced every acknowledged write. The two
-// numbers in its reply (local and replicas) add up to that majority.
-void run_waitaof(Client& client, Arguments arguments, ReplyWriter& reply) {
-  int64_t local = 0;
-  int64_t followers = 0;
-  if (!parse_integer(arguments[1], local)) {
-    reply.error(kNotAnInteger);
-  } else if (local < 0 || local > 1) {
-    reply.error("ERR value is out of range, value must between 0 and 1");
-  } else if (!parse_integer(arguments[2], followers) || followers < 0) {
-    reply.error(redis::kNotPositive);
-  } else if (const std::string_view error = wait_timeout_error(arguments[3]); !error.empty()) {
-    reply.error(error);
-  } else if (!client.context().syncs_writes) {
-    reply.error("ERR WAITAOF cannot be used unless storage.sync is always");
-  } else {
-    reply.array(2);
-    reply.integer(1);
-    reply.integer(followers_with_writes(client));
-  }
 }
 
 // ---- CONFIG -------------------------------------------------------------------------------------
@@ -508,11 +454,6 @@ constexpr CommandSpec kAdministrationCommands[] = {
      "Reports the role 'master', or 'slave' if this node cannot reach a majority.", run_role},
     {"replicaof", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "5.0.0",
      "Accepts only NO ONE, which confirms that this node is a master.", run_replicaof},
-    {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
-     "Returns how many followers are guaranteed to have every acknowledged write.", run_wait},
-    {"waitaof", 4, kNoScript, 0, 0, 0, "generic", "7.2.0",
-     "Returns how many leaders and followers are guaranteed to have synced each write to disk.",
-     run_waitaof},
     {"lastsave", 1, kFast | kAnyStateFlags, 0, 0, 0, "server", "1.0.0",
      "Returns the current time, because every acknowledged write is on disk.", run_lastsave},
     {"memory", -2, 0, 0, 0, 0, "server", "4.0.0", "A container for memory commands.", kMemoryRows},

@@ -33,6 +33,13 @@ std::vector<std::string_view> key_spec_flags(const CommandSpec& spec, bool is_fi
     }
     return std::vector<std::string_view>{"RW", "insert"};
   }
+  if (spec.name == "sort" || spec.name == "copy" || spec.name.ends_with("store")) {
+    const bool is_target = is_first_key == spec.name.ends_with("store");
+    if (is_target) {
+      return std::vector<std::string_view>{"OW", "update"};
+    }
+    return std::vector<std::string_view>{"RO", "access"};
+  }
   struct KeyUseName {
     std::string_view name;
     std::string_view access;
@@ -335,7 +342,7 @@ namespace {
 
 // Implements COMMAND GETKEYS: returns the keys in `whole`, which is a command with its arguments,
 // and sets `found` to the command's table row. If the command is invalid or has no keys, it writes
-// an error reply and returns an empty list.
+// the reply and returns an empty list.
 std::vector<std::string_view> keys_of(Client& client, Arguments whole, const CommandSpec*& found,
                                       ReplyWriter& reply) {
   std::string error;
@@ -363,7 +370,9 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Com
     (entry->command != nullptr ? *entry->command : plain).add_keys(whole, uses);
   }
   if (uses.empty()) {
-    if (has_movable_keys(*entry)) {
+    if ((spec.flags & kRunsLua) != 0) {
+      reply.array(0);  // as in Redis, even if the number of keys is invalid
+    } else if (has_movable_keys(*entry)) {
       reply.error("ERR Invalid arguments specified for command");
     } else {
       reply.error("ERR The command has no key arguments");

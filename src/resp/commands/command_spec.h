@@ -36,7 +36,7 @@ enum class ExecutionKind : uint8_t {
   kPrefix,      // sets an option for the command in its arguments: ONCE, FENCE, READ
   kImmediate,   // waits for all earlier commands, and replies at once
   kExclusive,   // waits for all earlier commands and replies later; later commands wait for it
-  kConcurrent,  // replies later; may overlap with other reads, or with other writes
+  kConcurrent,  // replies later; may overlap with others of its kind, such as reads
 
   // For the remaining values, the state machine of a group runs the command.
   kLocalRead,   // on the local replica if possible, otherwise like kPipeline
@@ -94,6 +94,9 @@ struct DispatchSpec {
       : routing(ExecutionKind::kImmediate), run(handler) {}  // NOLINT
   constexpr DispatchSpec(ExclusiveHandler handler)
       : routing(ExecutionKind::kExclusive), start(handler) {}  // NOLINT
+  // This constructor is for a command that may wait, except inside a MULTI.
+  constexpr DispatchSpec(ExclusiveHandler handler, ImmediateHandler in_transaction)
+      : routing(ExecutionKind::kExclusive), run(in_transaction), start(handler) {}
   constexpr DispatchSpec(ConcurrentHandler handler)
       : DispatchSpec(ExecutionKind::kConcurrent, handler) {}  // NOLINT
   template <size_t kCount>

@@ -99,9 +99,9 @@ CommandSpec spec_from(const redis::Command& command) {
 }
 
 std::vector<std::span<const CommandSpec>> core_families() {
-  return {acl_specs(),        cluster_specs(),    connection_specs(), diagnostic_specs(),
-          kv_specs(),         prefix_specs(),     scan_specs(),       server_specs(),
-          subscriber_specs(), transaction_specs()};
+  return {acl_specs(),  cluster_specs(),    connection_specs(), diagnostic_specs(),
+          kv_specs(),   prefix_specs(),     scan_specs(),       server_specs(),
+          wait_specs(), subscriber_specs(), transaction_specs()};
 }
 
 CommandTable::CommandTable(Families families, Metrics* metrics, bool has_data_commands)

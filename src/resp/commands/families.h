@@ -30,6 +30,7 @@ struct Context;
 [[nodiscard]] std::span<const CommandSpec> prefix_specs();
 [[nodiscard]] std::span<const CommandSpec> scan_specs();
 [[nodiscard]] std::span<const CommandSpec> server_specs();
+[[nodiscard]] std::span<const CommandSpec> wait_specs();
 [[nodiscard]] std::span<const CommandSpec> subscriber_specs();
 [[nodiscard]] std::span<const CommandSpec> transaction_specs();
 

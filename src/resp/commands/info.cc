@@ -36,12 +36,25 @@ struct InfoSources {
   std::array<kv::KeyspaceUsage, redis::kDatabases> usage = {};  // indexed by database
 };
 
+// Returns 40 hexadecimal digits that change with each start of the process.
+std::string run_id_of(const Context& context) {
+  uint64_t state = mix64(context.process) ^ static_cast<uint64_t>(context.started_at.nanos());
+  std::string id;
+  while (id.size() < 40) {
+    state = mix64(state + 1);
+    id += "0123456789abcdef"[state % 16];
+  }
+  return id;
+}
+
 void add_server(const InfoSources& sources, InfoWriter& writer) {
   const Context& context = sources.context;
   const ClusterView view = sources.context.topology.view();
   const auto uptime =
       static_cast<uint64_t>((context.clock.now() - context.started_at).millis() / 1'000);
   writer.line("redis_version", redis::kRedisVersion);
+  writer.line("redis_git_sha1", "00000000");  // as in a release of Redis
+  writer.line("redis_git_dirty", uint64_t{0});
   const char* mode = "standalone";
   if (context.is_sentinel) {
     mode = "sentinel";
@@ -54,7 +67,7 @@ void add_server(const InfoSources& sources, InfoWriter& writer) {
   writer.line("arch_bits", 64);
   writer.line("multiplexing_api", "epoll");
   writer.line("process_id", context.process);
-  writer.line("run_id", node_name(view.cluster_id, view.self));
+  writer.line("run_id", run_id_of(context));
   const NodeView* const self = view.node(view.self);
   uint64_t port = 0;
   if (context.is_sentinel) {
@@ -73,7 +86,7 @@ void add_clients(const InfoSources& sources, InfoWriter& writer) {
   writer.line("maxclients", sources.context.server.connections_max());
   uint64_t blocked = 0;
   for (const std::shared_ptr<Connection>& each : sources.context.server.all_connections()) {
-    if (client_of(*each).is_blocked()) {
+    if (client_of(*each).is_waiting()) {
       ++blocked;
     }
   }
@@ -170,6 +183,19 @@ void add_stats(const InfoSources& sources, InfoWriter& writer) {
   writer.line("quorate_reads_here", sources.context.local_reads);
 }
 
+// Returns the highest number that WAIT can reach now.
+uint64_t live_followers(Context& context) {
+  const ClusterView view = context.topology.view();
+  std::optional<uint64_t> minimum;
+  for (const SlotRangeView& slots : view.slots) {
+    const auto count = std::ranges::count_if(slots.followers, [&view](NodeId id) {
+      return view.node(id) != nullptr && view.node(id)->alive;
+    });
+    minimum = std::min(minimum.value_or(UINT64_MAX), static_cast<uint64_t>(count));
+  }
+  return minimum.value_or(0);
+}
+
 void add_replication(const InfoSources& sources, InfoWriter& writer) {
   writer.line("role", sources.has_majority ? "master" : "slave");
   if (!sources.has_majority) {
@@ -177,7 +203,7 @@ void add_replication(const InfoSources& sources, InfoWriter& writer) {
     writer.line("master_port", uint64_t{0});
     writer.line("master_link_status", "down");
   }
-  writer.line("connected_slaves", uint64_t{0});
+  writer.line("connected_slaves", sources.has_majority ? live_followers(sources.context) : 0);
   writer.line("master_repl_offset", uint64_t{0});
 }
 

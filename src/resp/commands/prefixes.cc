@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/limits.h"
+#include "redis/messages.h"
 #include "resp/client/client.h"
 #include "resp/commands/families.h"
 #include "state/sessions.h"
@@ -15,7 +16,8 @@ constexpr size_t kOnceIdBytesMax = 256;
 constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
 
 bool is_key_command(const CommandSpec& spec) {
-  return spec.action.runs_in_state_machine() || spec.action.routing == ExecutionKind::kConcurrent;
+  return spec.action.runs_in_state_machine() ||
+         (spec.action.routing == ExecutionKind::kConcurrent && spec.group != redis::kMessageGroup);
 }
 
 // True if the command accepts the prefix ONCE, which is only useful for writes. After FENCE, even a

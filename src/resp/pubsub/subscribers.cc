@@ -69,18 +69,16 @@ void push_bytes(Connection& connection, std::string_view bytes) {
 
 // ---- Subscriber ---------------------------------------------------------------------------------
 
-const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments names,
-                                            ReplyTicket ticket) {
-  ASSERT(state != State::kIdle);
-  ASSERT(state_ == State::kIdle && pending_ == nullptr);
+const std::vector<std::string>& Subscriber::begin(Action action, Kind kind, Arguments names,
+                                                  ReplyTicket ticket) {
   ASSERT(topics_.size() == count(Kind::kChannel) + count(Kind::kPattern) + count(Kind::kShard));
-  if (topics_.empty()) {
+  if (is_unused()) {
     keyspace_ = login_.keyspace();
+    lifetime_ = std::make_unique<ObjectLifetime>();
   }
-  state_ = state;
-  pending_ = std::make_unique<PendingSubscribe>(ticket);
-  const bool subscribes = state == State::kSubscribing;
-  ReplyWriter reply(pending_->confirmations, connection_.protocol());
+  PendingCommand& command = pending_.emplace_back(PendingCommand{ticket});
+  const bool subscribes = action == Action::kSubscribe;
+  ReplyWriter reply(command.confirmations, connection_.protocol());
   const auto add_confirmation = [&](std::optional<std::string_view> name) {
     reply.push(3);
     reply.bulk(with_kind_prefix(kind, subscribes ? "subscribe" : "unsubscribe"));
@@ -94,53 +92,80 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
     reply.integer(static_cast<int64_t>(kind == Kind::kShard ? count(kind) : unsharded));
   };
   for (const std::string_view name : names) {
-    const std::string topic = topic_of(kind, name);
-    const bool changes = subscribes ? topics_.insert(topic).second : topics_.contains(topic);
-    if (changes && pending_->topics.insert(topic).second) {
+    std::string topic = topic_of(kind, name);
+    if (subscribes ? topics_.insert(topic).second : topics_.erase(topic) > 0) {
       counts_[kind] = subscribes ? count(kind) + 1 : count(kind) - 1;
+      ++pending_changes_[topic];
+      command.topics.push_back(std::move(topic));
     }
     add_confirmation(name);
   }
   if (names.empty()) {
     add_confirmation(std::nullopt);
   }
-  return pending_->topics;
+  return command.topics;
 }
 
-Subscriber::Topics Subscriber::confirm(const SubscriptionRegistrar::Revisions& revisions) {
-  ASSERT(state_ != State::kIdle && pending_ != nullptr);
-  const bool subscribes = std::exchange(state_, State::kIdle) == State::kSubscribing;
-  const std::unique_ptr<PendingSubscribe> pending = std::move(pending_);
-  // Messages were buffered while the SUBSCRIBE or UNSUBSCRIBE was pending. Keep the order of the
-  // log: first the messages published before the command, then its confirmation, then the later
-  // messages. A topic that the command adds gets only the later messages. A topic that it removes
-  // gets only the earlier messages.
-  const auto send_messages = [&](bool after_command) {
-    for (const BufferedMessage& message : pending->messages) {
-      const bool is_after = message.revision > revisions.at(message.group);
-      if (is_after == after_command && (!message.is_topic_changing || is_after == subscribes)) {
-        push_bytes(connection_, message.bytes);
+// The client sees the order of the log: first the messages that were published before the command,
+// then its confirmation. Later messages wait for the next pending command, if there is one.
+std::vector<std::string> Subscriber::confirm(const SubscriptionRegistrar::Revisions& revisions) {
+  ASSERT(!pending_.empty());
+  for (auto& [group, messages] : buffered_) {
+    send_buffered(messages, revisions.at(group));
+  }
+  std::vector<std::string> unneeded_topics;
+  do {
+    finish_command(unneeded_topics);
+  } while (!pending_.empty() && !pending_.front().waits_for_groups);
+  if (pending_.empty()) {
+    for (auto& [group, messages] : std::exchange(buffered_, {})) {
+      if (!MUTANT(subscriber_drops_buffered_messages)) {
+        send_buffered(messages, Revision(UINT64_MAX));
       }
     }
-  };
-  send_messages(false);
-  push_bytes(connection_, pending->confirmations);
-  send_messages(!MUTANT(subscriber_repeats_buffered_messages));
-  connection_.finish(pending->ticket, [](ReplyWriter&) {});
-  if (subscribes) {
-    return {};
+    buffered_bytes_ = 0;
   }
-  for (const std::string& topic : pending->topics) {
-    topics_.erase(topic);
+  return unneeded_topics;
+}
+
+void Subscriber::finish_command(std::vector<std::string>& unneeded_topics) {
+  PendingCommand command = std::move(pending_.front());
+  pending_.pop_front();
+  push_bytes(connection_, command.confirmations);
+  connection_.finish(command.ticket, [](ReplyWriter&) {});
+  for (std::string& topic : command.topics) {
+    const auto changes = pending_changes_.find(topic);
+    if (--changes->second > 0) {
+      continue;
+    }
+    pending_changes_.erase(changes);
+    if (!topics_.contains(topic)) {
+      unneeded_topics.push_back(std::move(topic));
+    }
   }
-  return std::move(pending->topics);
+}
+
+// Returns true if the last confirmation for this topic was that of a SUBSCRIBE.
+bool Subscriber::is_confirmed(std::string_view topic) const {
+  const auto changes = pending_changes_.find(topic);
+  const bool will_change = changes != pending_changes_.end() && changes->second % 2 == 1;
+  return topics_.contains(topic) != will_change;
+}
+
+// Removes the messages up to the revision `last`, and sends those of confirmed topics.
+void Subscriber::send_buffered(std::list<BufferedMessage>& messages, Revision last) {
+  for (; !messages.empty() && messages.front().revision <= last; messages.pop_front()) {
+    buffered_bytes_ -= messages.front().size;
+    if (is_confirmed(messages.front().topic)) {
+      push_bytes(connection_, messages.front().bytes);
+    }
+  }
 }
 
 bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& message) {
-  ASSERT((state_ == State::kIdle) == (pending_ == nullptr));
   const size_t size =
       sizeof(BufferedMessage) + topic.size() + message.key.size() + message.value.size();
-  const size_t wanted = size + (state_ == State::kIdle ? 0 : pending_->message_bytes);
+  const size_t wanted = size + buffered_bytes_;
   if (connection_.output_bytes() + wanted > kUnreadBytesMax || !connection_.has_room_for(wanted)) {
     return false;
   }
@@ -153,23 +178,35 @@ bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& m
     reply.bulk(message.key);
     reply.bulk(message.value);
   };
-  // Check state_ again: has_room_for() above may have closed this connection.
-  if (state_ == State::kIdle) {
+  if (pending_.empty()) {
     connection_.push(write);
     return true;
   }
-  pending_->messages.push_back({group, message.revision, pending_->topics.contains(topic), {}});
-  pending_->message_bytes += size;
-  ReplyWriter reply(pending_->messages.back().bytes, connection_.protocol());
+  buffered_[group].push_back({message.revision, std::string(topic), {}, size});
+  buffered_bytes_ += size;
+  ReplyWriter reply(buffered_[group].back().bytes, connection_.protocol());
   write(reply);
   return true;
 }
 
 void Subscriber::clear() {
-  state_ = State::kIdle;
   topics_.clear();
   counts_.clear();
-  pending_.reset();
+  pending_.clear();
+  pending_changes_.clear();
+  buffered_.clear();
+  buffered_bytes_ = 0;
+  lifetime_.reset();
+}
+
+std::vector<std::string> Subscriber::leaving_topics() const {
+  std::vector<std::string> leaving;
+  for (const auto& [topic, changes] : pending_changes_) {
+    if (!topics_.contains(topic)) {
+      leaving.push_back(topic);
+    }
+  }
+  return leaving;
 }
 
 size_t Subscriber::count(Kind kind) const {
@@ -219,7 +256,7 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
     return "OOM too many subscriptions at this node";
   }
   const kv::KeyspaceId keyspace = subscriber.login().keyspace();
-  if (!subscriber.topics().empty() && subscriber.keyspace() != keyspace) {
+  if (!subscriber.is_unused() && subscriber.keyspace() != keyspace) {
     return "ERR this connection has subscriptions in another keyspace";
   }
   const auto keyspace_subscribers = keyspaces_.find(keyspace);
@@ -235,39 +272,42 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
 
 void Subscribers::subscribe(Subscriber& subscriber, Kind kind, Arguments names,
                             ReplyTicket ticket) {
-  change_subscriptions(subscriber, Subscriber::State::kSubscribing, kind, names, ticket);
+  change_subscriptions(subscriber, Subscriber::Action::kSubscribe, kind, names, ticket);
 }
 
 void Subscribers::unsubscribe(Subscriber& subscriber, Kind kind, Arguments names,
                               ReplyTicket ticket) {
-  std::vector<std::string_view> all;
-  if (names.empty()) {
-    for (const std::string& topic : all_of_kind(subscriber.topics(), kind)) {
-      all.push_back(name_of_topic(topic));
-    }
-    names = all;
+  if (!names.empty()) {
+    return change_subscriptions(subscriber, Subscriber::Action::kUnsubscribe, kind, names, ticket);
   }
-  change_subscriptions(subscriber, Subscriber::State::kUnsubscribing, kind, names, ticket);
+  std::vector<std::string> all;  // copies, because the topics are erased
+  for (const std::string& topic : all_of_kind(subscriber.topics(), kind)) {
+    all.emplace_back(name_of_topic(topic));
+  }
+  change_subscriptions(subscriber, Subscriber::Action::kUnsubscribe, kind,
+                       std::vector<std::string_view>(all.begin(), all.end()), ticket);
 }
 
-void Subscribers::change_subscriptions(Subscriber& subscriber, Subscriber::State state, Kind kind,
+void Subscribers::change_subscriptions(Subscriber& subscriber, Subscriber::Action action, Kind kind,
                                        Arguments names, ReplyTicket ticket) {
   members_.emplace(subscriber.connection().id(), &subscriber);
-  const bool subscribes = state == Subscriber::State::kSubscribing;
+  const bool subscribes = action == Subscriber::Action::kSubscribe;
   bool needs_groups = false;
-  for (const std::string& topic : subscriber.begin(state, kind, names, ticket)) {
+  for (const std::string& topic : subscriber.begin(action, kind, names, ticket)) {
     if (subscribes) {
       add_to_topic(subscriber, topic);
     }
     needs_groups = update_count(subscriber.keyspace(), topic, subscribes) || needs_groups;
   }
-  if (!needs_groups) {
-    return confirm(subscriber, {});
+  if (needs_groups) {
+    subscriber.wait_for_groups();
+    keyspaces_[subscriber.keyspace()].subscriptions->when_written(subscriber.until_cleared(
+        [this, &subscriber](const SubscriptionRegistrar::Revisions& revisions) {
+          confirm(subscriber, revisions);
+        }));
+  } else if (subscriber.pending_commands() == 1) {
+    confirm(subscriber, {});
   }
-  keyspaces_[subscriber.keyspace()].subscriptions->when_written(subscriber.while_pending(
-      [this, &subscriber](const SubscriptionRegistrar::Revisions& revisions) {
-        confirm(subscriber, revisions);
-      }));
 }
 
 void Subscribers::confirm(Subscriber& subscriber,
@@ -275,16 +315,17 @@ void Subscribers::confirm(Subscriber& subscriber,
   for (const std::string& topic : subscriber.confirm(revisions)) {
     remove_from_topic(subscriber, topic);
   }
-  if (subscriber.topics().empty()) {
+  if (subscriber.is_unused()) {
     members_.erase(subscriber.connection().id());
   }
 }
 
 void Subscribers::remove(Subscriber& subscriber) {
   for (const std::string& topic : subscriber.topics()) {
-    if (!subscriber.is_unsubscribing_from(topic)) {
-      update_count(subscriber.keyspace(), topic, false);
-    }
+    update_count(subscriber.keyspace(), topic, false);
+    remove_from_topic(subscriber, topic);
+  }
+  for (const std::string& topic : subscriber.leaving_topics()) {
     remove_from_topic(subscriber, topic);
   }
   subscriber.clear();
@@ -300,7 +341,9 @@ void Subscribers::add_to_topic(Subscriber& subscriber, const std::string& topic)
     ASSERT(entry.pattern.has_value(), "cannot compile a pattern that passed the size check");
     pattern_weight_ += weight_of(name_of_topic(topic));
   }
-  entry.members.emplace(subscriber.connection().id(), &subscriber);
+  if (!entry.members.emplace(subscriber.connection().id(), &subscriber).second) {
+    return;  // an UNSUBSCRIBE from this topic is still pending
+  }
   if (entry.pattern) {
     ++pattern_subscriptions_;
   }
@@ -517,32 +560,45 @@ void Subscribers::stop(UniqueFunction<void()> done) {
 
 namespace {
 
-template <SubscriptionKind kKind>
-void start_subscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
+void subscribe_to(Client& client, SubscriptionKind kind, Arguments names, ReplyTicket ticket) {
   Context& context = client.context();
-  const Arguments names = arguments.subspan(1);
   for (const std::string_view name : names) {
-    if (!context.subscribers.may_subscribe(client.login(), topic_of(kKind, name))) {
+    if (!context.subscribers.may_subscribe(client.login(), topic_of(kind, name))) {
       return reply_target_of(client, ticket)
           .fail(
               "NOPERM this user has no permissions to access one of the channels used as "
               "arguments");
     }
   }
-  const std::string_view error = context.subscribers.limit_error(client.subscriber(), kKind, names);
+  const std::string_view error = context.subscribers.limit_error(client.subscriber(), kind, names);
   if (!error.empty()) {
     return reply_target_of(client, ticket).fail(error);
   }
-  context.subscribers.subscribe(client.subscriber(), kKind, names, ticket);
+  context.subscribers.subscribe(client.subscriber(), kind, names, ticket);
   if (context.is_sentinel) {
     context.sentinel.watch();
   }
 }
 
 template <SubscriptionKind kKind>
-void start_unsubscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
+Session::AcceptResult start_subscribe(Client& client, Arguments arguments) {
+  const std::optional<ReplyTicket> ticket = client.begin_subscription_change();
+  if (!ticket.has_value()) {
+    return Session::AcceptResult::kLater;
+  }
+  subscribe_to(client, kKind, arguments.subspan(1), *ticket);
+  return Session::AcceptResult::kYes;
+}
+
+template <SubscriptionKind kKind>
+Session::AcceptResult start_unsubscribe(Client& client, Arguments arguments) {
+  const std::optional<ReplyTicket> ticket = client.begin_subscription_change();
+  if (!ticket.has_value()) {
+    return Session::AcceptResult::kLater;
+  }
   client.context().subscribers.unsubscribe(client.subscriber(), kKind, arguments.subspan(1),
-                                           ticket);
+                                           *ticket);
+  return Session::AcceptResult::kYes;
 }
 
 constexpr uint32_t kSubscribeFlags = kAnyStateFlags | kNoMulti | kInPushMode;

@@ -5,18 +5,18 @@
 //
 // Each Raft group applies a SUBSCRIBE and its UNSUBSCRIBE at some revision. The client receives
 // exactly the messages between those two revisions, so the receiver count that PUBLISH returns is
-// accurate. The node learns the revisions from the groups' responses, so it buffers messages until
-// all groups have responded. A message's own revision then decides whether the client receives it,
-// and whether it goes before or after the confirmation of the command.
+// accurate. The node learns the revisions from the groups' responses, so it buffers messages while
+// a command is pending. A message's own revision then decides whether the client receives it, and
+// whether it goes before or after the confirmation of the command.
 //
-//                   begin()            begin()
-//   kSubscribing  <---------  kIdle  --------->  kUnsubscribing
-//                 --------->         <---------
-//                  confirm()          confirm()
+// Many commands of a connection may be pending, and share log entries. They are confirmed in order:
+//
+//   begin() --> pending_ --> confirm(): earlier messages, then the confirmation
 //
 // Messages are never skipped silently: if one cannot be delivered, the client is disconnected.
 #pragma once
 
+#include <list>
 #include <map>
 #include <memory>
 #include <optional>
@@ -26,7 +26,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/assert.h"
 #include "base/glob.h"
 #include "base/lifetime.h"
 #include "redis/messages.h"
@@ -46,40 +45,40 @@ class Subscriber {
  public:
   using Kind = redis::SubscriptionKind;
   using Topics = std::set<std::string, std::less<>>;
-  enum class State : uint8_t { kIdle, kSubscribing, kUnsubscribing };
+  enum class Action : uint8_t { kSubscribe, kUnsubscribe };
 
   Subscriber(Connection& connection, LoginState& login) : connection_(connection), login_(login) {}
 
-  // Starts a SUBSCRIBE or UNSUBSCRIBE, as `state` says, and returns the topics that it adds or
-  // removes. REQUIRES: state() is kIdle.
-  const Topics& begin(State state, Kind kind, Arguments names, ReplyTicket ticket);
-  // Completes the pending SUBSCRIBE or UNSUBSCRIBE, and returns the topics that it has removed.
-  // `revisions` says when each group applied the command. The client receives the buffered messages
-  // from before the command, then the confirmations, then the later messages.
-  Topics confirm(const SubscriptionRegistrar::Revisions& revisions);
+  // Starts a SUBSCRIBE or UNSUBSCRIBE, and returns the topics that it adds or removes.
+  const std::vector<std::string>& begin(Action action, Kind kind, Arguments names,
+                                        ReplyTicket ticket);
+  // Lets the command of the last begin() wait for the groups, which must lead to one call of
+  // confirm(). Any other command is confirmed together with the one before it, if there is one.
+  void wait_for_groups() { pending_.back().waits_for_groups = true; }
+  // Completes the oldest pending command, and returns the topics whose messages are no longer
+  // needed. `revisions` says when each group applied the command.
+  std::vector<std::string> confirm(const SubscriptionRegistrar::Revisions& revisions);
   // Sends or buffers a message. Returns false if the client has too many unread messages.
   [[nodiscard]] bool send(std::string_view topic, GroupId group, const kv::Change& message);
-  // Forgets all topics and the pending command.
+  // Forgets all topics and pending commands.
   void clear();
   // Returns true if the client may have lost a right since the last call.
   [[nodiscard]] bool take_rights_change() {
     return std::exchange(rights_version_, login_.rights_version()) != login_.rights_version();
   }
-  // Wraps a callback so that it does nothing once the pending SUBSCRIBE or UNSUBSCRIBE has ended.
-  // REQUIRES: state() is not kIdle.
+  // Wraps a callback so that it does nothing after clear().
   template <class F>
-  [[nodiscard]] auto while_pending(F callback) const {
-    ASSERT(pending_ != nullptr);
-    return pending_->lifetime.guard(std::move(callback));
+  [[nodiscard]] auto until_cleared(F callback) {
+    return lifetime_->guard(std::move(callback));
   }
 
-  [[nodiscard]] State state() const { return state_; }
-  // The subscribed channels and patterns, including those that a pending command adds or removes.
+  [[nodiscard]] size_t pending_commands() const { return pending_.size(); }
+  // The subscribed channels and patterns, as they will be after the pending commands.
   [[nodiscard]] const Topics& topics() const { return topics_; }
-  [[nodiscard]] bool is_unsubscribing_from(std::string_view topic) const {
-    return state_ == State::kUnsubscribing && pending_->topics.contains(topic);
-  }
-  // The number of subscriptions of this kind, without those that a pending UNSUBSCRIBE removes.
+  // The topics that are not in topics(), but whose messages are needed until they are confirmed.
+  [[nodiscard]] std::vector<std::string> leaving_topics() const;
+  [[nodiscard]] bool is_unused() const { return topics_.empty() && pending_.empty(); }
+  // The number of topics() of this kind.
   [[nodiscard]] size_t count(Kind kind) const;
   // The keyspace that the connection's subscriptions belong to.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
@@ -88,28 +87,34 @@ class Subscriber {
 
  private:
   struct BufferedMessage {
-    GroupId group;
     Revision revision;
-    bool is_topic_changing;  // the pending command adds or removes its topic
+    std::string topic;
     std::string bytes;
+    size_t size = 0;  // its part of buffered_bytes_
   };
-  struct PendingSubscribe {
+  struct PendingCommand {
     ReplyTicket ticket = 0;
-    Topics topics = {};
+    bool waits_for_groups = false;
+    std::vector<std::string> topics = {};  // those that it adds or removes
     std::string confirmations = {};
-    std::vector<BufferedMessage> messages = {};
-    size_t message_bytes = 0;
-    ObjectLifetime lifetime = {};
   };
+
+  [[nodiscard]] bool is_confirmed(std::string_view topic) const;
+  void send_buffered(std::list<BufferedMessage>& messages, Revision last);
+  void finish_command(std::vector<std::string>& unneeded_topics);
 
   Connection& connection_;
   LoginState& login_;
   uint64_t rights_version_ = 0;
-  State state_ = State::kIdle;
   kv::KeyspaceId keyspace_;
   Topics topics_;
   std::map<Kind, size_t> counts_;
-  std::unique_ptr<PendingSubscribe> pending_;  // null in kIdle
+  std::list<PendingCommand> pending_;  // unlike a deque, an empty list allocates nothing
+  // The number of pending commands that add or remove each topic. They do so in turn.
+  std::map<std::string, size_t, std::less<>> pending_changes_;
+  std::map<GroupId, std::list<BufferedMessage>> buffered_;  // empty unless a command is pending
+  size_t buffered_bytes_ = 0;
+  std::unique_ptr<ObjectLifetime> lifetime_;  // null until the first begin()
 };
 
 class Subscribers {
@@ -122,7 +127,7 @@ class Subscribers {
   [[nodiscard]] std::string_view limit_error(const Subscriber& subscriber, Kind kind,
                                              Arguments names) const;
   // subscribe() and unsubscribe() send the reply for `ticket`, possibly after they have returned.
-  // REQUIRES: the connection has no other command in flight. For subscribe(), limit_error() must
+  // REQUIRES: the connection has only such commands in flight. For subscribe(), limit_error() must
   // have returned an empty string.
   void subscribe(Subscriber& subscriber, Kind kind, Arguments names, ReplyTicket ticket);
   // If `names` is empty, ends all of the client's subscriptions of this kind.
@@ -160,7 +165,7 @@ class Subscribers {
 
   // True if only this node publishes on the topic: Sentinel events and tracking invalidations.
   [[nodiscard]] bool is_local(std::string_view topic) const;
-  void change_subscriptions(Subscriber& subscriber, Subscriber::State state, Kind kind,
+  void change_subscriptions(Subscriber& subscriber, Subscriber::Action action, Kind kind,
                             Arguments names, ReplyTicket ticket);
   void confirm(Subscriber& subscriber, const SubscriptionRegistrar::Revisions& revisions);
   void add_to_topic(Subscriber& subscriber, const std::string& topic);

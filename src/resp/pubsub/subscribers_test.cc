@@ -8,13 +8,18 @@
 namespace quorate::resp {
 namespace {
 
-using SubscriberState = Subscriber::State;
+using Action = Subscriber::Action;
 
 class SubscriberTest : public ::testing::Test {
  protected:
-  size_t begin(SubscriberState state, std::vector<std::string_view> channels) {
+  size_t begin(Action action, std::vector<std::string_view> channels) {
     const ReplyTicket ticket = client_.connection().begin(nullptr);
-    return subscriber_.begin(state, redis::SubscriptionKind::kChannel, channels, ticket).size();
+    const size_t changes =
+        subscriber_.begin(action, redis::SubscriptionKind::kChannel, channels, ticket).size();
+    if (changes > 0) {
+      subscriber_.wait_for_groups();
+    }
+    return changes;
   }
   bool send(const std::string& channel, uint64_t revision, std::string_view text) {
     return subscriber_.send("c" + channel, kGroup,
@@ -27,6 +32,9 @@ class SubscriberTest : public ::testing::Test {
   static std::string message(const std::string& channel, const std::string& text) {
     return command_of({"message", channel, text});
   }
+  static std::string confirmation(const std::string& command, int count) {
+    return "*3" + command_of({command, "x"}).substr(2) + ":" + std::to_string(count) + "\r\n";
+  }
 
   static constexpr GroupId kGroup{1};
 
@@ -36,21 +44,21 @@ class SubscriberTest : public ::testing::Test {
 };
 
 TEST_F(SubscriberTest, a_new_subscription_gets_the_messages_after_its_revision) {
-  EXPECT_EQ(begin(SubscriberState::kSubscribing, {"x", "x"}), 1u);
+  EXPECT_EQ(begin(Action::kSubscribe, {"x", "x"}), 1u);
   EXPECT_TRUE(send("x", 5, "early") && send("x", 7, "late"));
   EXPECT_EQ(received(), "");
   EXPECT_EQ(confirm(6), 0u);
-  const std::string confirmation = "*3\r\n$9\r\nsubscribe\r\n$1\r\nx\r\n:1\r\n";
-  EXPECT_EQ(received(), confirmation + confirmation + message("x", "late"));
-  EXPECT_EQ(subscriber_.state(), SubscriberState::kIdle);
+  EXPECT_EQ(received(),
+            confirmation("subscribe", 1) + confirmation("subscribe", 1) + message("x", "late"));
+  EXPECT_EQ(subscriber_.pending_commands(), 0u);
 }
 
 TEST_F(SubscriberTest, an_ending_subscription_gets_the_messages_before_its_revision) {
-  begin(SubscriberState::kSubscribing, {"x", "y"});
+  begin(Action::kSubscribe, {"x", "y"});
   confirm(1);
   received();
-  EXPECT_EQ(begin(SubscriberState::kUnsubscribing, {"x"}), 1u);
-  EXPECT_TRUE(subscriber_.is_unsubscribing_from("cx"));
+  EXPECT_EQ(begin(Action::kUnsubscribe, {"x"}), 1u);
+  EXPECT_EQ(subscriber_.leaving_topics(), std::vector<std::string>{"cx"});
   EXPECT_TRUE(send("x", 5, "early") && send("x", 7, "late") && send("y", 8, "other"));
   EXPECT_EQ(confirm(6), 1u);
   EXPECT_EQ(received(), message("x", "early") + "*3\r\n$11\r\nunsubscribe\r\n$1\r\nx\r\n:1\r\n" +
@@ -58,11 +66,44 @@ TEST_F(SubscriberTest, an_ending_subscription_gets_the_messages_before_its_revis
   EXPECT_EQ(subscriber_.topics(), Subscriber::Topics{"cy"});
 }
 
+TEST_F(SubscriberTest, pipelined_commands_on_one_topic_get_the_messages_between_their_revisions) {
+  begin(Action::kSubscribe, {"x"});
+  begin(Action::kSubscribe, {"x"});
+  begin(Action::kUnsubscribe, {"x"});
+  begin(Action::kSubscribe, {"x"});
+  EXPECT_TRUE(send("x", 1, "a") && send("x", 3, "b") && send("x", 5, "c") && send("x", 7, "d"));
+  EXPECT_EQ(confirm(2), 0u);
+  EXPECT_EQ(received(), confirmation("subscribe", 1) + confirmation("subscribe", 1));
+  EXPECT_EQ(confirm(4), 0u);
+  EXPECT_EQ(received(), message("x", "b") + confirmation("unsubscribe", 0));
+  EXPECT_EQ(confirm(6), 0u);
+  EXPECT_EQ(received(), confirmation("subscribe", 1) + message("x", "d"));
+}
+
 TEST_F(SubscriberTest, messages_buffered_while_subscribing_count_against_the_output_limit) {
-  begin(SubscriberState::kSubscribing, {"x"});
+  begin(Action::kSubscribe, {"x"});
   const std::string large(limits::kValueBytesMax, 'm');
   EXPECT_TRUE(send("x", 1, large) && send("x", 2, large) && send("x", 3, large));
   EXPECT_FALSE(send("x", 4, large));
+}
+
+TEST(subscribers, a_pipeline_of_subscriptions_becomes_one_write) {
+  Harness harness;
+  harness.ask("SUBSCRIBE a\r\nSUBSCRIBE b\r\nUNSUBSCRIBE a\r\nPSUBSCRIBE c*");
+  EXPECT_EQ(harness.client("a").subscriber().pending_commands(), 4u);
+  harness.run();
+  EXPECT_EQ(harness.ask("PUBLISH a 1\r\nPUBLISH b 1\r\nPUBLISH cc 1", "b"), ":0\r\n:1\r\n:1\r\n");
+}
+
+TEST(subscribers, a_client_may_disconnect_while_its_commands_are_pending) {
+  Harness harness;
+  harness.ask("SUBSCRIBE a b");
+  harness.run();
+  harness.ask("UNSUBSCRIBE a b\r\nSUBSCRIBE b c");
+  harness.client("a").connection().close();
+  harness.run();
+  EXPECT_EQ(harness.context().subscribers.topics(redis::SubscriptionKind::kChannel), 0u);
+  EXPECT_EQ(harness.ask("PUBLISH a 1\r\nPUBLISH b 1\r\nPUBLISH c 1", "b"), ":0\r\n:0\r\n:0\r\n");
 }
 
 TEST(subscribers, patterns_per_node_are_limited_because_each_message_is_matched_against_all) {

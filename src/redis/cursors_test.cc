@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "resp/client/cursors.h"
+#include "redis/cursors.h"
 
 #include <gtest/gtest.h>
 
-namespace quorate::resp {
+namespace quorate::redis {
 namespace {
 
 TEST(scan_cursors, a_long_scan_displaces_only_its_own_used_cursors) {
@@ -32,4 +32,4 @@ TEST(scan_cursors, a_connection_that_abandons_many_scans_loses_its_own_cursors) 
 }
 
 }  // namespace
-}  // namespace quorate::resp
+}  // namespace quorate::redis

@@ -2,8 +2,8 @@
 // ScanCursors: maps the cursors of SCAN to positions.
 //
 // A Redis cursor is a 64-bit number, but our scans need the last returned key in order to continue.
-// So each node stores the positions of its cursors. SCAN rejects an unknown cursor, because
-// continuing at a guessed position could skip keys.
+// So each node stores the positions of its cursors, and each leader those of its scripts. SCAN
+// rejects an unknown cursor, because continuing at a guessed position could skip keys.
 //
 // A cursor is "open" until a SCAN continues from it. So a scan has one open cursor, however many
 // pages it reads. Used cursors are only kept for retries, and never displace an open one. If
@@ -20,7 +20,7 @@
 
 #include "base/limits.h"
 
-namespace quorate::resp {
+namespace quorate::redis {
 
 class ScanCursors {
  public:
@@ -55,4 +55,4 @@ class ScanCursors {
   std::set<std::pair<int64_t, uint64_t>> eviction_order_;
 };
 
-}  // namespace quorate::resp
+}  // namespace quorate::redis

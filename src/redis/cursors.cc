@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "resp/client/cursors.h"
+#include "redis/cursors.h"
 
-namespace quorate::resp {
+namespace quorate::redis {
 namespace {
 
 constexpr size_t kCursorOverheadBytes = 256;
@@ -62,4 +62,4 @@ void ScanCursors::set_open(uint64_t cursor, bool is_open) {
   }
 }
 
-}  // namespace quorate::resp
+}  // namespace quorate::redis
