@@ -27,6 +27,8 @@ TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- 
 VALKEY = f"Valkey {peers.VERSIONS['valkey']} with two replicas"
 # The rows that the README shows, by their names in the benches.
 VALKEY_ROWS = {"set": "SET, 50 clients", "get": "GET, 50 clients",
+               "set_spread": "SET, 51 clients spread over all nodes",
+               "get_spread": "GET, 51 clients spread over all nodes",
                "set_pipelined": "SET in pipelines of 16",
                "lpush_pipelined": "LPUSH in pipelines of 16",
                "zadd_pipelined": "ZADD in pipelines of 16", "eval": "a rate limiter in Lua"}

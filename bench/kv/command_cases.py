@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The cases of ./dev bench commands: at least one for each data command of the command table.
+"""The cases of ./dev bench commands: at least one for each Redis command of the command table.
 
 A case is a template for a request. These names in it are replaced:
 
@@ -12,6 +12,7 @@ A case is a template for a request. These names in it are replaced:
 """
 import dataclasses
 import functools
+import hashlib
 import itertools
 import random
 
@@ -52,7 +53,7 @@ class Case:
     frees: bool = False  # the measurement includes freeing the value in the background
 
     def is_of(self, command):
-        return f"{self.request} ".startswith(f"{command} ")
+        return any(f"{part.strip()} ".startswith(f"{command} ") for part in self.request.split(";"))
 
 
 whole = functools.partial(Case, is_whole=True)
@@ -87,8 +88,8 @@ def element_names(at):
             "id": f"{at + 1}-1", "place": f"{10 + at % 300 / 100:.2f} {10 + at // 300 / 100:.2f}"}
 
 
-def each(names, arguments, make=Case, **options):
-    return [make(f"{name} {arguments}", **options) for name in names.split()]
+def each(names, arguments, make=Case, container="", **options):
+    return [make(f"{container} {name} {arguments}".strip(), **options) for name in names.split()]
 
 
 ANY_TYPE = [
@@ -325,18 +326,61 @@ UNMEASURED = {"FENCE", "ONCE", "READ", "OBJECT FREQ", "OBJECT IDLETIME"}
 UNMEASURED |= {"DELEX", "DIGEST", "XACKDEL", "XDELEX"}  # Valkey does not have them
 
 
-def data_commands(client):
-    """Asks a node for its commands that read or write keys. Names with a dot are Quorate's own,
-    and the cost of a script is that of its commands."""
+SCRIPT = "return(redis.call('get',KEYS[1]))"
+SHA = hashlib.sha1(SCRIPT.encode()).hexdigest()
+LIBRARY = ("#!lua\\sname=bench\\nredis.register_function{{function_name='f',flags={{'no-writes'}},"
+           "callback=function(keys)return(redis.call('get',keys[1]))end}}")
+LOAD_LIBRARY = f"FUNCTION LOAD REPLACE {LIBRARY}"
+# The commands of connections, Pub/Sub, scripts and transactions. Only their latency is measured. A
+# request may be a sequence of commands, and must leave its connection as it was. In a word, \\s
+# stands for a space and \\n for a newline.
+OTHERS = Kind("string", RESET, "", "", [
+    Case("PING"), Case("ECHO hello"), Case("SELECT 0"), Case("HELLO 2"), Case("RESET"),
+    Case("AUTH default any"),
+    *each("ID GETNAME INFO LIST GETREDIR TRACKINGINFO UNPAUSE", "", container="CLIENT"),
+    Case("CLIENT SETNAME bench"), Case("CLIENT SETINFO lib-name bench"), Case("CLIENT REPLY ON"),
+    Case("CLIENT NO-EVICT OFF"), Case("CLIENT NO-TOUCH OFF"), Case("CLIENT PAUSE 0"),
+    Case("CLIENT KILL ID 1{serial:09}"), Case("CLIENT UNBLOCK 1{serial:09}"),
+    Case("CLIENT TRACKING ON OPTIN; CLIENT CACHING YES; CLIENT TRACKING OFF"),
+    *(Case(f"{kind}SUBSCRIBE {{target}}; {kind}UNSUBSCRIBE {{target}}") for kind in ("", "P", "S")),
+    *each("PUBLISH SPUBLISH", "{target} hello"),
+    *each("CHANNELS SHARDCHANNELS NUMSUB SHARDNUMSUB", "{target}", container="PUBSUB"),
+    Case("PUBSUB NUMPAT"),
+    Case("MULTI; SET {key} {text}; GET {key}; EXEC"),
+    Case("MULTI; SET {key} {text}; DISCARD"),
+    Case("WATCH {key}; UNWATCH"),
+    *each("EVAL EVAL_RO", f"{SCRIPT} 1 {{key}}"),
+    *each("EVALSHA EVALSHA_RO", f"{SHA} 1 {{key}}", before=f"SCRIPT LOAD {SCRIPT}"),
+    Case(f"SCRIPT LOAD {SCRIPT}"), Case(f"SCRIPT EXISTS {SHA}"), Case("SCRIPT FLUSH"),
+    *each("FCALL FCALL_RO", "f 1 {key}", before=LOAD_LIBRARY),
+    *each("LIST STATS DUMP FLUSH", "", container="FUNCTION"),
+    Case(f"{LOAD_LIBRARY}; FUNCTION DELETE bench"),
+], sizes=BYTES)
+# QUIT ends its connection, the two KILL commands need a running script, and RESTORE a binary dump.
+UNMEASURED |= {"QUIT", "SCRIPT KILL", "FUNCTION KILL", "FUNCTION RESTORE"}
+OTHER_CATEGORIES = {b"@connection", b"@pubsub", b"@scripting", b"@transaction"}
+
+
+def redis_commands(client, is_wanted):
+    """Asks a node for its commands. Names with a dot are Quorate's own."""
     connection = client.connection_pool.get_connection()
     connection.send_command("COMMAND")
     rows = itertools.chain.from_iterable(row[9] or [row] for row in connection.read_response())
     names = {name.decode().upper().replace("|", " ")
-             for name, _, flags, _, _, _, categories, *_ in rows
-             if {b"readonly", b"write"} & {*flags} and b"@scripting" not in categories}
-    return {name for name in names if "." not in name} - UNMEASURED
+             for name, _, flags, _, _, _, categories, *_ in rows if is_wanted({*flags, *categories})}
+    return {name for name in names if "." not in name and not name.endswith(" HELP")} - UNMEASURED
+
+
+def data_commands(client):
+    """Returns the commands that read or write keys. A script costs as much as its commands."""
+    return redis_commands(client, lambda labels: {b"readonly", b"write"} & labels and
+                          b"@scripting" not in labels)
+
+
+def other_commands(client):
+    return redis_commands(client, lambda labels: OTHER_CATEGORIES & labels)
 
 
 def commands_without_a_case(commands):
-    return sorted(command for command in commands
-                  if not any(case.is_of(command) for kind in KINDS for case in kind.cases))
+    return sorted(command for command in commands if not any(
+        case.is_of(command) for kind in [*KINDS, OTHERS] for case in kind.cases))

@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs every Redis data command on a small, a medium and a large value, and prints the processor
 time of the leader of three nodes beside that of one Valkey, the worst ratio first. Both sync every
-write. The run fails if their replies differ, or if a ratio is above its limit."""
+write. Then it prints the latency of every command at a follower beside that at the leader, alone
+and in a pipeline. The run fails if the replies differ, or if a ratio is above its limit."""
 import argparse
 import collections
 import pathlib
@@ -35,7 +36,17 @@ LISTED = {
     **dict.fromkeys(["RENAME", "RENAMENX", "MOVE"], "a string is stored together with its key, "
                                                     "so it is copied and hashed again"),
 }
+FOLLOWER_RATIO_MAX = 5
+# At most ten commands may exceed FOLLOWER_RATIO_MAX, each for a known cause.
+SLOW_AT_A_FOLLOWER = {
+    **dict.fromkeys(["DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WATCH"],
+                    "it is not batched, so each one in a pipeline needs a round trip to the leader"),
+    **dict.fromkeys(["PUBLISH", "SPUBLISH"], "the channel has no subscriber, so the leader skips "
+                                             "the write that a follower always asks for"),
+}
+assert len(LISTED) <= 10 and len(SLOW_AT_A_FOLLOWER) <= 10
 PIPELINE = 100
+SINGLE_REQUESTS = 10  # in a round that measures the latency without a pipeline
 # The number of values of each size. A pipeline is spread over them, so that it changes the size of
 # a value by a tenth at most.
 COPIES = {"small": 100, "medium": 10, "large": 1}
@@ -47,6 +58,7 @@ SETTINGS = {**STEADY, "cluster.partitions": 1}
 PLOT = ROOT / "docs/images/commands.svg"
 
 Row = collections.namedtuple("Row", "ratio ours_us theirs_us command case kind scale size")
+LatencyRow = collections.namedtuple("LatencyRow", "ratio follower_us leader_us command case depth")
 
 
 class Server:
@@ -64,9 +76,24 @@ class Server:
         for each, pipeline in zip(self.sockets, pipelines):
             each.sendall(pipeline + encode(["PING"]))
         replies = b"".join(map(receive_until_pong, self.sockets[:len(pipelines)]))
-        error = re.search(rb"\n-[A-Z]+ .*", b"\n" + replies)
-        assert not error, f"{self.server.process.args}: {pipelines[0][:100]}: {error[0]}"
+        self.check(pipelines[0], replies)
         return replies
+
+    def latency(self, pipeline):
+        """Returns the microseconds until all replies have arrived. The ECHO that marks their end
+        is answered at the node itself."""
+        pipeline += encode(["ECHO PONG"])
+        replies, begin = bytearray(), time.perf_counter()
+        self.sockets[0].sendall(pipeline)
+        while not replies.endswith(b"$4\r\nPONG\r\n"):
+            replies += self.sockets[0].recv(1 << 18)
+        elapsed = time.perf_counter() - begin
+        self.check(pipeline, replies)
+        return elapsed * 1e6
+
+    def check(self, pipeline, replies):
+        error = re.search(rb"\n-[A-Z]+ .*", b"\n" + replies)
+        assert not error, f"{self.server.process.args}: {pipeline[:100]}: {error[0]}"
 
     def seconds_when_idle(self):
         """Linux updates the processor time of a running thread only at a tick."""
@@ -108,7 +135,10 @@ def receive_until_pong(connection):
 
 
 def encode(commands):
-    return "".join(f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)
+    def bulk(word):
+        word = word.replace("\\s", " ").replace("\\n", "\n")
+        return f"${len(word)}\r\n{word}\r\n"
+    return "".join(f"*{len(words)}\r\n" + "".join(map(bulk, words))
                    for words in map(str.split, commands)).encode()
 
 
@@ -197,6 +227,73 @@ class Values:
             assert length.startswith(b":%d\r" % self.size), f"{case} has left the size {length}"
         return median
 
+    def latency_round(self, case, node, depth):
+        """Returns the median microseconds that a pipeline of this depth takes at the node."""
+        count = min(max(depth, SINGLE_REQUESTS), self.copies if case.is_whole else PIPELINE)
+        batch = [self.next_names() for _ in range(count)]
+        requests = [encode(case.request.format_map(names).split(";")) for names in batch]
+        self.send_around(case.before, batch)
+        times = [node.latency(b"".join(requests[at:at + depth])) for at in range(0, count, depth)]
+        self.send_around(case.after, batch)
+        return statistics.median(times)
+
+    def measure_latency(self, case, follower, depth):
+        """Returns the ratio and both times. A ratio above the limit is measured again."""
+        for count in ROUNDS, OUTLIER_ROUNDS:
+            rounds = [[self.latency_round(case, node, depth) for node in (follower, self.servers[0])]
+                      for _ in range(count)]
+            median = statistics.median_low((one / other, one, other) for one, other in rounds)
+            if median[0] <= FOLLOWER_RATIO_MAX:
+                break
+        return median
+
+
+def measure_at_follower(leader, commands):
+    """Uses only small values, because the way to the leader matters most for them."""
+    follower = Server(leader.follower)
+    for kind in [*cases.KINDS, cases.OTHERS]:
+        chosen = {case: name for case in reversed(kind.cases) for name in sorted(commands)
+                  if case.is_of(name)}
+        values = Values([leader], kind, kind.sizes[0], COPIES["small"])
+        if chosen:
+            print(f"measuring at a follower: {kind.name}", file=sys.stderr)
+            values.fill(chosen)
+        for case, command in reversed(chosen.items()):
+            for depth in 1, PIPELINE:
+                yield LatencyRow(*values.measure_latency(case, follower, depth), command, case, depth)
+
+
+def compare_subscribe_with_set(leader):
+    """Prints how much longer new subscriptions take at a follower than as many writes."""
+    follower = Server(leader.follower)
+    follower.latency(encode(["HELLO 3"]))  # in RESP2, a subscriber may send no other commands
+    for depth, count in (1, 200), (500, 9):
+        ratios = []
+        for _ in range(count):
+            subscribing, writing, _ = (
+                follower.latency(encode(template.format(at) for at in range(depth)))
+                for template in ("SUBSCRIBE channel:{}", "SET channel:{} 1", "UNSUBSCRIBE channel:{}"))
+            ratios.append(subscribing / writing)
+        print(f"SUBSCRIBE against SET at a follower, {depth} at a time: "
+              f"{statistics.median(ratios):.2f}")
+
+
+def report_latencies(rows):
+    """Returns whether all ratios are within the limit, or listed."""
+    print(f"{'ratio':>6}{'follower, µs':>14}{'leader, µs':>12}{'pipeline':>10}  request")
+    for row in rows:
+        print(f"{row.ratio:6.2f}{row.follower_us:14.0f}{row.leader_us:12.0f}{row.depth:10}  "
+              f"{row.case.request[:60]}")
+    print(f"\n{len(rows)} measurements at a follower; "
+          f"the median ratio is {statistics.median(row.ratio for row in rows):.2f}")
+    slow = [row for row in worst_of_each_command(rows) if row.ratio > FOLLOWER_RATIO_MAX]
+    for row in slow:
+        if cause := SLOW_AT_A_FOLLOWER.get(row.command):
+            print(f"listed: {row.command}, {row.ratio:.1f}: {cause}")
+        else:
+            print(f"FAILED command {row.command}: {row.ratio:.1f} times as slow at a follower")
+    return all(row.command in SLOW_AT_A_FOLLOWER for row in slow)
+
 
 def limit_of(case):
     return LISTED_RATIO_MAX if any(map(case.is_of, LISTED)) else RATIO_MAX
@@ -267,6 +364,7 @@ def main():
     parser = argparse.ArgumentParser(prog="./dev bench commands", description=__doc__)
     parser.add_argument("only", nargs="*", type=str.upper, metavar="COMMAND",
                         help="measure only these, for example: hset 'xinfo stream'")
+    parser.add_argument("--part", choices=["valkey", "follower"], help="make only this comparison")
     parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
     parser.add_argument("--plot", action="store_true", help=f"write {PLOT.relative_to(ROOT)}")
     options = parser.parse_args()
@@ -276,17 +374,23 @@ def main():
           valkey(directory, 0) as theirs):
         ours = Leader(cluster.start().wait_settled())
         connect(theirs.resp).config_set("auto-aof-rewrite-percentage", 0)
-        commands = cases.data_commands(connect(ours.server.resp))
+        client = connect(ours.server.resp)
+        commands = cases.data_commands(client) | cases.other_commands(client)
         if unknown := {*options.only} - commands:
-            parser.error(f"not a data command: {', '.join(sorted(unknown))}")
+            parser.error(f"there is no case for: {', '.join(sorted(unknown))}")
         if missing := cases.commands_without_a_case(commands):
             sys.exit(f"command_cases.py has no case for {', '.join(missing)}")
-        rows = sorted(measure([ours, Server(theirs)], options.only or commands),
-                      key=lambda row: -row.ratio)
-    has_passed = report(rows)
-    if options.plot:
+        commands, rows, latencies = options.only or commands, [], []
+        if options.part != "follower":
+            rows = sorted(measure([ours, Server(theirs)], commands), key=lambda row: -row.ratio)
+        if options.part != "valkey":
+            latencies = sorted(measure_at_follower(ours, commands), key=lambda row: -row.ratio)
+        if options.part != "valkey" and "SUBSCRIBE" in commands:
+            compare_subscribe_with_set(ours)
+    verdicts = [not rows or report(rows), not latencies or report_latencies(latencies)]
+    if options.plot and rows:
         save_plot(draw(rows), PLOT)
-    return 0 if has_passed else 1
+    return 0 if all(verdicts) else 1
 
 
 if __name__ == "__main__":

@@ -1,11 +1,17 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""./dev bench tail: the latency of SET across a snapshot, beside Valkey's across a log rewrite.
+"""./dev bench tail: the latency of SET while something else happens. All servers sync every write.
 
-Both servers hold a million keys, sync every write, and get 5,000 requests a second, of which half
-are writes. The load is an open loop: a request's latency counts from the time at which it was due.
+  snapshot  across a snapshot, beside Valkey's across a log rewrite. Both hold a million keys, and
+            get 5,000 requests a second, of which half are writes
+  stalls    under that load, while one node's disk stalls for 20 ms twice a second: the leader's
+            against a follower's
+  readers   of 500 writes a second beside 50 clients that read as fast as they can, against Valkey
+
+The load is an open loop: a request's latency counts from the time at which it was due.
 """
 import argparse
+import collections
 import concurrent.futures
 import gc
 import itertools
@@ -14,6 +20,7 @@ import random
 import select
 import socket
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -22,22 +29,28 @@ from valkey import ROOT, ROWS, benchmark, connect, processor_seconds, quorate, v
 
 sys.path.append(str(ROOT / "bench"))
 
+import machine  # noqa: E402
 from results import save_plot  # noqa: E402
 
 PLOT = ROOT / "docs/images/tail.svg"
-KEYS, RATE, CONNECTIONS = 1_000_000, 5_000, 50
-SECONDS, SNAPSHOT_AT = 20, 5
+Load = collections.namedtuple("Load", "keys rate seconds write_share")
+SNAPSHOT_LOAD = Load(1_000_000, 5_000, 20, 0.5)
+STALL_LOAD = Load(20_000, 5_000, 3, 0.5)
+WRITER_LOAD = Load(20_000, 500, 2, 1)
+CONNECTIONS = 50
+SNAPSHOT_AT = 5
+STALL_SECONDS, STALL_INTERVAL = 0.02, 0.5
 VALUE = b"$100\r\n" + b"v" * 100 + b"\r\n"
 SET = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n" + VALUE
 GET = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:%012d\r\n"
 
 
-def open_loop(port):
+def open_loop(port, load):
     """Returns the due time in seconds and the latency in milliseconds of each SET, and the longest
     delay of the load generator itself. Request n uses connection n modulo CONNECTIONS."""
     gc.disable()
-    total = RATE * SECONDS
-    is_write = [random.random() < 0.5 for _ in range(total)]
+    total = load.rate * load.seconds
+    is_write = [random.random() < load.write_share for _ in range(total)]
     links = [socket.create_connection(("127.0.0.1", port)) for _ in range(CONNECTIONS)]
     poller, awaited, received = select.epoll(), {}, {}
     for number, link in enumerate(links):
@@ -46,11 +59,11 @@ def open_loop(port):
         awaited[link.fileno()], received[link.fileno()] = number, b""
     writes, sent, answered, own_delay, begin = [], 0, 0, 0, time.monotonic()
     while answered < total:
-        while sent < total and (delay := time.monotonic() - begin - sent / RATE) >= 0:
+        while sent < total and (delay := time.monotonic() - begin - sent / load.rate) >= 0:
             request = SET if is_write[sent] else GET
-            links[sent % CONNECTIONS].sendall(request % random.randrange(KEYS))
+            links[sent % CONNECTIONS].sendall(request % random.randrange(load.keys))
             sent, own_delay = sent + 1, max(own_delay, delay)
-        assert time.monotonic() < begin + SECONDS + 30, "the server does not respond"
+        assert time.monotonic() < begin + load.seconds + 30, "the server does not respond"
         # The timeout of epoll itself has a resolution of only a millisecond.
         select.select([poller], [], [], -delay if sent < total else 1)
         for descriptor, _ in poller.poll(0):
@@ -59,7 +72,8 @@ def open_loop(port):
             while data and len(data) >= len(reply := b"+OK\r\n" if is_write[number] else VALUE):
                 assert data.startswith(reply), data
                 if is_write[number]:
-                    writes.append((number / RATE, (time.monotonic() - begin - number / RATE) * 1e3))
+                    due = number / load.rate
+                    writes.append((due, (time.monotonic() - begin - due) * 1e3))
                 data, number, answered = data[len(reply):], number + CONNECTIONS, answered + 1
             awaited[descriptor], received[descriptor] = number, data
     return sorted(writes), own_delay * 1e3
@@ -88,20 +102,19 @@ def rewrite_log(server):
     wait_for_rewrite(server)
 
 
-def run(server, snapshot):
-    """Returns the samples of open_loop(), and the figures of the run."""
+def run(server, load, disturb):
+    """Returns the samples of open_loop(), and the figures of the run. `disturb` is called
+    meanwhile, with a function that returns whether the load has ended."""
     before = processor_seconds(server)
     with concurrent.futures.ProcessPoolExecutor(1) as pool:
-        load = pool.submit(open_loop, server.resp)
-        time.sleep(SNAPSHOT_AT)
-        snapshot(server)
-        assert not load.done(), "the snapshot has outlasted the load"
-        writes, own_delay = load.result()
+        running = pool.submit(open_loop, server.resp, load)
+        disturb(running.done)
+        writes, own_delay = running.result()
     latencies = [latency for _, latency in writes]
     per_mille = statistics.quantiles(latencies, n=1_000)
     return writes, {"p50": per_mille[499], "p99": per_mille[989], "p99.9": per_mille[998],
                     "max": max(latencies), "generator's delay": own_delay,
-                    "% of a core": (processor_seconds(server) - before) / SECONDS * 100}
+                    "% of a core": (processor_seconds(server) - before) / load.seconds * 100}
 
 
 def draw_plot(runs):
@@ -131,32 +144,100 @@ def medians(rows):
     return {name: statistics.median(row[name] for row in rows) for name in rows[0]}
 
 
+def fill(server, load):
+    row = ROWS["set_pipelined"]._replace(requests=load.keys,
+                                         command=["SET", "key:__rand_int__", "v" * 100])
+    benchmark(server, row, "--sequential", "-r", str(load.keys))
+
+
+def compare(count, measurements):
+    """Calls two measurements in turn, prints their ratios, and returns the runs of each."""
+    runs = {name: [] for name in measurements}
+    for _ in range(count):
+        for name, measure in measurements.items():
+            runs[name].append(measure())
+            print_figures(name, runs[name][-1][1])
+    for name, results in runs.items():
+        print_figures(f"median of {name}", medians([figures for _, figures in results]))
+    print_figures("median ratio", medians([{name: one[name] / other[name] for name in one}
+                                           for (_, one), (_, other) in zip(*runs.values())]))
+    return runs
+
+
+def snapshot_case(directory, options):
+    def across(server, snapshot):
+        def disturb(has_ended):
+            time.sleep(SNAPSHOT_AT)
+            snapshot(server)
+            assert not has_ended(), "the snapshot has outlasted the load"
+        return lambda: run(server, SNAPSHOT_LOAD, disturb)
+    with quorate(directory) as ours, valkey(directory, 0) as theirs:
+        for server in ours, theirs:
+            fill(server, SNAPSHOT_LOAD)
+        wait_for_rewrite(theirs)
+        runs = compare(options.runs, {"Quorate": across(ours, take_snapshot),
+                                      "Valkey": across(theirs, rewrite_log)})
+    if options.plot:
+        draw_plot(runs)
+
+
+def stalls_case(directory, options):
+    def with_stalls_at(node):
+        def disturb(has_ended):
+            while not has_ended():
+                node.machine.make_syncs_take(STALL_SECONDS)
+                time.sleep(STALL_SECONDS / 4)  # long enough for one sync to begin
+                node.machine.make_syncs_take(0)
+                time.sleep(STALL_INTERVAL - STALL_SECONDS / 4)
+        return lambda: run(leader, STALL_LOAD, disturb)
+
+    def prepare_node(node):
+        node.machine = machine.Machine(node, shim)
+    shim = machine.build(directory)
+    with quorate(directory, prepare_node=prepare_node) as leader:
+        fill(leader, STALL_LOAD)
+        compare(options.runs, {"leader": with_stalls_at(leader),
+                               "follower": with_stalls_at(leader.followers[0])})
+
+
+def readers_case(directory, options):
+    def beside_readers(server):
+        def commands():
+            return connect(server.resp).info("stats")["total_commands_processed"]
+        with subprocess.Popen(["valkey-benchmark", "-p", str(server.resp), "-c", "50", "-l", "-r",
+                               str(WRITER_LOAD.keys), "-n", "1000000000", "-q", "-t", "get"],
+                              stdout=subprocess.DEVNULL) as readers:
+            try:
+                before = commands()
+                writes, figures = run(server, WRITER_LOAD, lambda _: None)
+                figures["reads a ms"] = (commands() - before) / WRITER_LOAD.seconds / 1_000
+                assert readers.poll() is None, "the readers have failed"
+            finally:
+                readers.kill()
+        return writes, figures
+    with quorate(directory) as ours, valkey(directory, 0) as theirs:
+        for server in ours, theirs:
+            fill(server, WRITER_LOAD)
+        compare(options.runs, {"Quorate": lambda: beside_readers(ours),
+                               "Valkey": lambda: beside_readers(theirs)})
+
+
+CASES = {"snapshot": snapshot_case, "stalls": stalls_case, "readers": readers_case}
+
+
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench tail", description=__doc__)
+    parser = argparse.ArgumentParser(prog="./dev bench tail", description=__doc__,
+                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", nargs="+", choices=CASES, default=CASES, metavar="CASE")
     parser.add_argument("--runs", type=int, default=10)
     parser.add_argument("--plot", action="store_true", help=f"write {PLOT.relative_to(ROOT)}")
     parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
     options = parser.parse_args()
     options.dir.mkdir(parents=True, exist_ok=True)
-    runs = {"Quorate": [], "Valkey": []}
-    with tempfile.TemporaryDirectory(dir=options.dir.resolve()) as directory, \
-            quorate(directory) as ours, valkey(directory, 0) as theirs:
-        fill = ROWS["set_pipelined"]._replace(requests=KEYS,
-                                              command=["SET", "key:__rand_int__", "v" * 100])
-        for server in ours, theirs:
-            benchmark(server, fill, "--sequential", "-r", str(KEYS))
-        wait_for_rewrite(theirs)
-        print("latencies of SET in milliseconds")
-        for _ in range(options.runs):
-            for name, server, snapshot in zip(runs, (ours, theirs), (take_snapshot, rewrite_log)):
-                runs[name].append(run(server, snapshot))
-                print_figures(name, runs[name][-1][1])
-    for name, results in runs.items():
-        print_figures(f"median of {name}", medians([figures for _, figures in results]))
-    print_figures("median ratio", medians([{name: one[name] / other[name] for name in one}
-                                           for (_, one), (_, other) in zip(*runs.values())]))
-    if options.plot:
-        draw_plot(runs)
+    for name in options.only:
+        print(f"{name}: latencies of SET in milliseconds")
+        with tempfile.TemporaryDirectory(dir=options.dir.resolve()) as directory:
+            CASES[name](directory, options)
 
 
 if __name__ == "__main__":

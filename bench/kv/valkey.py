@@ -8,6 +8,7 @@ the result is the median of the ratios of these pairs, because the speed of a ma
 """
 import argparse
 import collections
+import concurrent.futures
 import contextlib
 import csv
 import functools
@@ -30,9 +31,9 @@ SET, GET = "SET key:__rand_int__ __data__".split(), "GET key:__rand_int__".split
 EVAL = ["EVAL", RATE_LIMITER, "1", "limit:__rand_int__"]
 KEYS = 100_000
 # `target` is the highest acceptable ratio for the optimized build. With I/O threads, only the time
-# of the main thread counts.
-Row = collections.namedtuple("Row", "pipeline requests command target io_threads tls",
-                             defaults=(0, False))
+# of the main thread counts. The clients of a `spread` row are divided among the three nodes.
+Row = collections.namedtuple("Row", "pipeline requests command target io_threads tls spread",
+                             defaults=(0, False, False))
 ROWS = {
     "set": Row(1, 40_000, SET, 1.35),
     "set_pipelined": Row(16, 240_000, SET, 0.9),
@@ -46,6 +47,8 @@ ROWS = {
     "xadd_pipelined": Row(16, 112_000, "XADD stream * field __data__".split(), 1.0),
     "eval": Row(1, 25_000, EVAL, 1.55),
     "eval_pipelined": Row(16, 48_000, EVAL, 1.2),
+    "set_spread": Row(1, 39_000, SET, 1.35, spread=True),
+    "get_spread": Row(1, 60_000, GET, 1.05, spread=True),
     "set_threads": Row(1, 40_000, SET, 1.1, io_threads=1),
     "get_threads": Row(1, 60_000, GET, 0.7, io_threads=1),
     "get_tls_threads": Row(1, 30_000, GET, 0.4, io_threads=1, tls=True),
@@ -63,7 +66,8 @@ def certificates(directory):
 
 
 @contextlib.contextmanager
-def quorate(directory, io_threads=0, tls=False):
+def quorate(directory, io_threads=0, tls=False, prepare_node=lambda node: None):
+    """Starts three nodes, and yields the leader. Its attribute `followers` has the others."""
     settings = {**STEADY, "cluster.partitions": 1}
     if io_threads:
         settings["loop.io_threads"] = io_threads
@@ -74,8 +78,11 @@ def quorate(directory, io_threads=0, tls=False):
             authority = certificates(directory) / "ca.pem"
             for node in cluster.nodes.values():
                 node.client = functools.partial(RootClient, node.http, authority)
+        for node in cluster.nodes.values():
+            prepare_node(node)
         cluster.start().wait_settled()
         leader = cluster.leader()
+        leader.followers = cluster.followers()
         yield leader
         assert cluster.leader() is leader, "the leader has changed, so a follower was measured"
 
@@ -113,10 +120,18 @@ def benchmark(server, row, *options):
     return round(float(list(csv.reader(output.splitlines()))[-1][-7]))
 
 
+def spread_benchmark(server, row):
+    """Runs a generator for each node, or three for Valkey's primary. The slowest sets the rate."""
+    targets = [server, *getattr(server, "followers", [server, server])]
+    part = row._replace(requests=row.requests // len(targets))
+    with concurrent.futures.ThreadPoolExecutor(len(targets)) as pool:
+        return len(targets) * min(pool.map(lambda each: benchmark(each, part, "-c", "17"), targets))
+
+
 def run_row(server, row):
     threads = {"cpu_us": "*", "main_thread_us": server.process.pid}
     before = {name: processor_seconds(server, thread) for name, thread in threads.items()}
-    result = {"per_second": benchmark(server, row)}
+    result = {"per_second": (spread_benchmark if row.spread else benchmark)(server, row)}
     for name, thread in threads.items():
         seconds = processor_seconds(server, thread) - before[name]
         result[name] = round(seconds / row.requests * 1e6, 2)

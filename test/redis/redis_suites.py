@@ -41,6 +41,8 @@ def flow(name, scratch, _):
     for kind in (OneRedis, Nodes):
         (scratch / kind.name).mkdir()
         with kind(scratch / kind.name) as servers:
+            if kind is Nodes:
+                servers.make_first_node_follow()
             complaints.append(flow_complaint(command, servers.ports, scratch / kind.name,
                                              name in FRAMEWORKS))
     row(name, *("FAILED" if complaint else "passed" for complaint in complaints))
