@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """With --checkpoints, killing a job at any time does not change its output."""
 import contextlib
+import json
 import pathlib
 import random
+import shutil
 import signal
 import statistics
 import subprocess
@@ -186,3 +188,17 @@ INSERT INTO counts SELECT id, count(*) FROM (FROM keys UNION ALL FROM changes) G
                     sizes[file.name] = file.stat().st_size
             time.sleep(0.01)
         job.kill()
+
+
+def test_a_job_resumes_from_a_checkpoint_of_the_first_release(tmp_path):
+    def results_of(folder, *options):
+        script = (folder / "job.sql").read_text().replace("second = 40", "second = 100000")
+        (folder / "job.sql").write_text(script)
+        subprocess.run([ENGINE, "run", *options, "job.sql"], cwd=folder, check=True, timeout=120)
+        changes = map(json.loads, (folder / "totals.json").read_text().splitlines())
+        return (sorted((folder / "results.csv").read_text().splitlines()),
+                {row["k"]: row for row in changes})
+    saved = pathlib.Path(__file__).with_name("release-0.1.0")
+    resumed, fresh = (shutil.copytree(saved, tmp_path / name) for name in ("resumed", "fresh"))
+    assert results_of(resumed, "--checkpoints", "state") == results_of(fresh)
+    assert (resumed / "totals.json").read_text().startswith((saved / "totals.json").read_text())
