@@ -146,6 +146,13 @@ groups:
         annotations:
           summary: "The job {{ $labels.name }} is waiting for a worker"
           action: "Start a worker for the pool {{ $labels.pool }} with quorate stream worker. quorate stream workers lists the running workers."
+      - alert: QuorateJobStalled
+        expr: quorate_stream_job_stalled == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The job {{ $labels.name }} makes no progress: it waits for {{ $labels.step }}"
+          action: "For a source or a sink, check that its brokers respond and that its queue has room. For a Python step, check the services that it calls."
       - alert: QuorateJobBehind
         expr: quorate_stream_job_lag_rows > 10000 and deriv(quorate_stream_job_lag_rows[5m]) > 0
         for: 10m

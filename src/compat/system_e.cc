@@ -158,6 +158,11 @@ void write_status(const stream::JobDetails& job, JsonWriter& json) {
 void write_metrics(const stream::JobDetails& job, JsonWriter& json) {
   const stream::Progress& progress = job.progress;
   json.field("job_id", json_name(job.name)).field("throughput", progress.rows_per_second);
+  for (const auto& [field, latency] : {std::pair("latency_p50", job.health.latency_p50),
+                                       std::pair("latency_p95", job.health.latency_p95),
+                                       std::pair("latency_p99", job.health.latency_p99)}) {
+    write_fraction(field, static_cast<double>(latency.micros()) / 1e3, json);
+  }
   write_fraction("backpressure", static_cast<double>(progress.load.blocked) / 100, json);
   json.field("records_processed", progress.rows)
       .field("checkpoints_completed", progress.checkpoint);
@@ -276,9 +281,10 @@ constexpr Route kRoutes[] = {
       R"({"job_id":"clicks","job_name":"clicks","status":"RUNNING","parallelism":1})"},
      show_job<write_status>},
     {{Method::kGet, "/jobs/{id}/metrics", "",
-      "Show the throughput and checkpoints of a job. Quorate does not measure its latency.", kJob,
+      "Show the throughput, the latency in milliseconds and the checkpoints of a job.", kJob,
       BodyKind::kNone, "",
-      R"({"job_id":"clicks","throughput":1000,"backpressure":0.1,"records_processed":52000,)"
+      R"({"job_id":"clicks","throughput":1000,"latency_p50":120.5,"latency_p95":210.5,)"
+      R"("latency_p99":230.5,"backpressure":0.1,"records_processed":52000,)"
       R"("checkpoints_completed":7,"last_checkpoint_duration":2.5})"},
      show_job<write_metrics>},
     {{.method = Method::kGet,

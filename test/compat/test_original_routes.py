@@ -390,10 +390,12 @@ def test_e_follows_a_job_from_its_upload_to_its_cancellation(steady):
     listed = ok(two.get(f"/jobs/{job}/checkpoints"))
     assert [each["checkpoint_id"] for each in listed["checkpoints"]] == [2]
     assert listed["savepoints"] == [savepoint]
+    post(one, "/v1/stream-workers/w/report", job=job, token=taken["token"], latency_p50="1ms",
+         latency_p95="2ms", latency_p99="3ms")
     metrics = ok(two.get(f"/jobs/{job}/metrics"))
     assert metrics.pop("throughput") >= 0 and metrics == {
         "job_id": job, "records_processed": 1000, "checkpoints_completed": 2, "backpressure": 0.25,
-        "last_checkpoint_duration": 12}
+        "last_checkpoint_duration": 12, "latency_p50": 1, "latency_p95": 2, "latency_p99": 3}
     assert ok(two.get("/taskmanagers")) == [
         {"task_manager_id": "w", "status": "ACTIVE", "total_slots": 4, "available_slots": 3}]
     totals = {"total_task_managers": 1, "active_task_managers": 1, "total_slots": 4,

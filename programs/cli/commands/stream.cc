@@ -34,8 +34,8 @@ constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
                                                 "bench", "export",  "worker"};
 // These commands are hidden from the command line. They are only called through the APIs, by
 // workers and by "quorate stream export".
-constexpr std::string_view kHiddenCommands[] = {"take",  "complete", "end",
-                                                "leave", "beat",     "state"};
+constexpr std::string_view kHiddenCommands[] = {"take", "complete", "end",   "leave",
+                                                "beat", "state",    "report"};
 
 constexpr ExternalProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
                                      "quorate-stream"};
@@ -144,13 +144,16 @@ ExitCode list_jobs(CommandContext& context) {
       context, call_verb(context, jobs::List{prefix}), [](const jobs::JobPage& page) {
         std::vector<std::vector<std::string>> rows = {
             {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
-        for (const auto& [name, pool, job_status, progress] : page.jobs) {
+        for (const auto& [name, pool, job_status, progress, health] : page.jobs) {
           std::string error(job_status.error.substr(0, job_status.error.find('\n')));
           if (error.size() < job_status.error.size()) {
             error += " See: quorate stream status " + escape_for_terminal(name);
             if (pool != jobs::Info().pool) {
               error += " --pool " + escape_for_terminal(pool);
             }
+          }
+          if (!health.stalled_on.empty()) {
+            error = "stalled: it waits for " + escape_for_terminal(health.stalled_on);
           }
           rows.push_back({escape_for_terminal(name), enum_name(job_status.state),
                           escape_for_terminal(job_status.worker), std::to_string(progress.rows),
@@ -336,6 +339,11 @@ std::string describe_progress(const ReceivedJob& job) {
     text += "dropped: rows that were late or have no event time: " + to_string(load.late) +
             ", lines that could not be read: " + to_string(load.skipped) + "\n";
   }
+  if (const jobs::JobHealth& health = job.health; health.latency_p99 != Duration()) {
+    text += "latency of records: p50 " + to_string(health.latency_p50.millis()) + " ms, p95 " +
+            to_string(health.latency_p95.millis()) + " ms, p99 " +
+            to_string(health.latency_p99.millis()) + " ms\n";
+  }
   if (is_running && is_valid_event_time(progress.event_time)) {
     text +=
         "event time is " + format_duration(job.age_of(progress.event_time)) + " behind the clock" +
@@ -387,12 +395,16 @@ std::string describe_job(const ReceivedJob& job) {
   const bool needs_worker =
       job_status.state == jobs::JobState::kWaiting && job_status.error.empty();
   const bool is_running = job_status.state == jobs::JobState::kRunning;
+  std::string stall;
+  if (!job.health.stalled_on.empty()) {
+    stall = "stalled: it waits for " + escape_for_terminal(job.health.stalled_on) + "\n";
+  }
   return escape_for_terminal(job.name) + ": " + enum_name(job_status.state) +
          (job_status.worker.empty() ? "" : " on " + escape_for_terminal(job_status.worker)) +
          ", attempt " + to_string(job_status.attempt) +
          (job_status.failures == 0 ? ""
                                    : ", failures in a row: " + to_string(job_status.failures)) +
-         "\n" + escape_lines(job_status.error) +
+         "\n" + stall + escape_lines(job_status.error) +
          (needs_worker ? "no worker of its pool has a free slot; see 'quorate stream workers'\n"
                        : "") +
          describe_progress(job) +

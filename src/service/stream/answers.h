@@ -186,6 +186,23 @@ struct JobStatus {
   bool operator==(const JobStatus&) const = default;
 };
 
+// The facts that a running job reports apart from its checkpoints, because a stalled job completes
+// none. The fields were appended to records and answers with format level 3.
+struct JobHealth {
+  static constexpr Rule kAppended = {.since = 1, .omit_default = true};
+  std::string_view stalled_on = {};  // the step that a stalled job waits for; empty: not stalled
+  Duration latency_p50 = {};         // zero until the job has processed a record
+  Duration latency_p95 = {};
+  Duration latency_p99 = {};
+  static void fields(auto& self, auto& io) {
+    io("stalled_on", self.stalled_on, kAppended);
+    io("latency_p50", self.latency_p50, kAppended);
+    io("latency_p95", self.latency_p95, kAppended);
+    io("latency_p99", self.latency_p99, kAppended);
+  }
+  bool operator==(const JobHealth&) const = default;
+};
+
 struct SubmitResult {
   bool created = false;  // false if an identical job already existed
   static void fields(auto& self, auto& io) { io("created", self.created); }
@@ -302,6 +319,7 @@ struct HeartbeatResult {
 };
 
 struct JobDetails {
+  static constexpr Verb kInternal = {.name = "job_details", .text = {}, .version = 1};
   std::string_view name = {};
   std::string_view pool = {};
   JobStatus job_status = {};
@@ -313,6 +331,7 @@ struct JobDetails {
   std::string_view script = {};
   JobReport report = {};
   uint64_t failures_max = 0;
+  JobHealth health = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
@@ -325,21 +344,25 @@ struct JobDetails {
     io("script", self.script);
     io("", self.report);
     io("failures_max", self.failures_max);
+    JobHealth::fields(self.health, io);
   }
   bool operator==(const JobDetails&) const = default;
 };
 
 struct JobPage {
+  static constexpr Verb kInternal = {.name = "job_page", .text = {}, .version = 1};
   struct Summary {
     std::string_view name = {};
     std::string_view pool = {};
     JobStatus job_status = {};
     Progress progress = {};
+    JobHealth health = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);
       io("pool", self.pool);
       JobStatus::fields(self.job_status, io);
       Progress::fields(self.progress, io);
+      JobHealth::fields(self.health, io);
     }
     bool operator==(const Summary&) const = default;
   };

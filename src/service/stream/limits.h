@@ -36,6 +36,9 @@ inline constexpr size_t kStreamListDetailsBytesMax = 1024 * 1024;
 // The maximum length of a string in a job's metrics: an operator name, a partition name or a hot
 // key.
 inline constexpr size_t kStreamMetricBytesMax = 4 * 1024;
+// The maximum length of the name of the step that a stalled job waits for. It is in the list of all
+// jobs, and in a label of a metric.
+inline constexpr size_t kStreamStalledOnBytesMax = 256;
 // The maximum length of each list in the metrics of a job: its operators, its partitions, and the
 // inputs or threads of one operator.
 inline constexpr size_t kStreamMetricsMax = 1'000;

@@ -60,11 +60,13 @@ struct JobRecord {
   // the log index at which the job began to wait.
   uint64_t turn = 0;
   uint64_t interruptions = 0;  // how often the job lost its worker since its last checkpoint
+  JobHealth health = {};
   static void fields(auto& self, auto& io) {
     io("course", self.job_status);
     io("progress", self.progress);
     io("turn", self.turn);
     io("interruptions", self.interruptions);
+    JobHealth::fields(self.health, io);
   }
   bool operator==(const JobRecord&) const = default;
 };

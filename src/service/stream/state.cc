@@ -18,7 +18,7 @@ constexpr uint64_t kRestartDoublingsMax = 8;  // caps the backoff at 64 s
 constexpr uint64_t kImmediateRestartsMax = 2;
 // The retry interval for a job whose sink is full.
 constexpr Duration kSinkFullRetryInterval = Duration::seconds(5);
-// If a job runs for this long before it fails, its count of consecutive failures starts over.
+// A job that still makes progress after this time has recovered, and its failures are forgotten.
 constexpr Duration kBackoffResetInterval = Duration::seconds(60);
 
 // Returns rows per second. For huge counts it divides first, to avoid an overflow.
@@ -54,6 +54,20 @@ std::vector<JobReport::StepReport> clamp_step_metrics(std::vector<JobReport::Ste
 
 // Returns a runner without its options, which may change while the job keeps its state.
 std::string_view engine_of(std::string_view runner) { return runner.substr(0, runner.find(',')); }
+
+void end_attempt(JobRecord& job) {
+  job.job_status.token = {};
+  job.health.stalled_on = {};
+}
+
+// Returns true if the checkpoint shows that a job has recovered from its failures. Time alone does
+// not show that, because an attempt may hang for long before it fails.
+bool has_recovered(const JobRecord& job, const CommitCheckpoint& checkpoint,
+                   const ApplyContext& context) {
+  const bool has_progress = checkpoint.rows > job.progress.rows || checkpoint.load.lag == 0;
+  return context.at - job.job_status.started_at > kBackoffResetInterval &&
+         (has_progress || context.level < kHealthLevel);
+}
 
 // Adds the job to the counts of `stats`, or takes it out if `add` is false.
 void count_job(const JobRecord& job, bool add, JobStats& stats) {
@@ -322,7 +336,7 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
   }
   if (is_active(job.job_status.state)) {
     job.job_status.state = JobState::kCancelled;
-    job.job_status.token = {};
+    end_attempt(job);
     job.job_status.resume_at = {};
     job.job_status.ended_at = context.at;
     save(scoped_name, job);
@@ -501,11 +515,9 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
       rows_per_second(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
-  // Clear the job's error and failure count once the job has run for kBackoffResetInterval. A full
-  // sink sets an error without counting a failure. That error is cleared at once, because this
-  // checkpoint shows that the sink has room again.
-  if (job.job_status.failures == 0 ||
-      context.at - job.job_status.started_at > kBackoffResetInterval) {
+  // A full sink sets an error without counting a failure. That error is cleared at once, because
+  // this checkpoint shows that the sink has room again.
+  if (job.job_status.failures == 0 || has_recovered(job, command, context)) {
     job.job_status.failures = 0;
     job.job_status.error = {};
   }
@@ -559,9 +571,17 @@ void State::save_report(const PoolScopedName& job, const CommitCheckpoint& comma
   table_.put(key_of(RecordKind::kReport, job), encode_record(report));
 }
 
+Answer State::run(const ReportHealth& command, const ApplyContext&) {
+  JobRecord job;
+  RETURN_IF_ERROR(find_running(command, job));
+  job.health = command.health;
+  save({command.pool, command.job}, job);
+  return JobEndResult{JobState::kRunning};
+}
+
 void State::requeue(JobRecord& job, const ApplyContext& context, Duration backoff) {
   job.job_status.state = JobState::kWaiting;
-  job.job_status.token = {};
+  end_attempt(job);
   job.job_status.worker = {};
   job.job_status.resume_at = backoff == Duration() ? Stamp() : context.at + backoff;
   job.turn = context.index.value();
@@ -615,7 +635,8 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   } else {
     JobSpec spec;
     (void)find(RecordKind::kSpec, scoped_name, spec);
-    if (context.at - job_status.started_at > kBackoffResetInterval) {
+    if (context.level < kHealthLevel &&
+        context.at - job_status.started_at > kBackoffResetInterval) {
       job_status.failures = 1;
     } else {
       ++job_status.failures;
@@ -630,7 +651,7 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   if (job_status.state == JobState::kWaiting) {
     requeue(job, context, backoff_after(job_status.failures));
   } else {
-    job_status.token = {};
+    end_attempt(job);
     job_status.ended_at = context.at;
   }
   const JobState state = job_status.state;
@@ -803,7 +824,8 @@ Answer State::answer(const Info& query) const {
                      .parallel = spec.parallel,
                      .runner = spec.runner,
                      .script = spec.script,
-                     .failures_max = spec.failures_max};
+                     .failures_max = spec.failures_max,
+                     .health = job.health};
   if (const auto report = table_.find(key_of(RecordKind::kReport, scoped_name))) {
     details.report = decode_record<JobReport>(*report);
   }
@@ -848,8 +870,8 @@ Answer State::answer(const List& query) const {
         job.progress.load.sources.clear();
         job.job_status.error = job.job_status.error.substr(0, kShortErrorBytes);
       }
-      page.jobs.push_back(
-          {parsed_key.scoped_name.name, parsed_key.scoped_name.pool, job.job_status, job.progress});
+      page.jobs.push_back({parsed_key.scoped_name.name, parsed_key.scoped_name.pool, job.job_status,
+                           job.progress, job.health});
     }
   }
   return page;
@@ -991,6 +1013,7 @@ void State::check_invariants() const {
       count_job(job, true, stats);
       ASSERT(table_.find(key_of(RecordKind::kSpec, parsed_key.scoped_name)).has_value());
       ASSERT((job_status.state == JobState::kRunning) == !job_status.token.none());
+      ASSERT(job_status.state == JobState::kRunning || job.health.stalled_on.empty());
       if (job_status.state == JobState::kRunning) {
         ++running_count;
         const std::string worker =

@@ -86,6 +86,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   Answer run(const Savepoint& command, const ApplyContext& context);
   Answer run(const LeaseJobs& command, const ApplyContext& context);
   Answer run(const CommitCheckpoint& command, const ApplyContext& context);
+  Answer run(const ReportHealth& command, const ApplyContext& context);
   Answer run(const EndAttempt& command, const ApplyContext& context);
   Answer run(const Leave& command, const ApplyContext& context);
   Answer run(const RunDue& command, const ApplyContext& context);

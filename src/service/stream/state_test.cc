@@ -27,6 +27,10 @@ class StreamScript final : public MachineScript<State> {
     if (line.verb == "due") {
       return run_due<RunDueResult>();
     }
+    if (line.verb == "level") {
+      set_level(static_cast<uint8_t>(testing::parse_number(line.arg(0))));
+      return "";
+    }
     if (const std::optional<Query> query = make_query(line)) {
       return shown(ask(*query));
     }
@@ -71,6 +75,13 @@ class StreamScript final : public MachineScript<State> {
                               .state = text_of(line, "state"),
                               .rows = line.option_number("rows", 0),
                               .load = {.lag = line.option_number("lag", 0)}};
+    }
+    if (line.verb == "report") {
+      return ReportHealth{.worker = line.arg(0),
+                          .job = line.arg(1),
+                          .token = Token(testing::parse_number(line.arg(2))),
+                          .health = {.stalled_on = text_of(line, "stalled_on"),
+                                     .latency_p99 = duration_of(line, "p99", Duration())}};
     }
     if (line.verb == "end") {
       for (size_t at = 0; at < kNamesOf<AttemptOutcome>.size(); ++at) {
@@ -176,7 +187,13 @@ class StreamScript final : public MachineScript<State> {
     printed += job_status.error.empty() ? "" : " (" + std::string(job_status.error) + ")";
     return printed;
   }
-  std::string show(const JobDetails& job) { return show(job.job_status, job.progress); }
+  std::string show(const JobDetails& job) {
+    const JobHealth& health = job.health;
+    const auto p99 = static_cast<uint64_t>(health.latency_p99.millis());
+    return show(job.job_status, job.progress) +
+           (health.stalled_on.empty() ? "" : ", stalled on " + std::string(health.stalled_on)) +
+           (p99 == 0 ? "" : ", p99 " + text(p99) + "ms");
+  }
   std::string show(const JobPage& answer) {
     std::string printed;
     for (const JobPage::Summary& job : answer.jobs) {

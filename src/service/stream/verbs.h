@@ -11,7 +11,7 @@
 namespace quorate::service::stream {
 
 using Command = std::variant<Submit, Cancel, Remove, Savepoint, LeaseJobs, CommitCheckpoint,
-                             EndAttempt, Leave, RunDue, Rescale>;
+                             EndAttempt, Leave, RunDue, Rescale, ReportHealth>;
 using Query = std::variant<Info, List, ListWorkers, Heartbeat, Stats, GetState>;
 
 }  // namespace quorate::service::stream

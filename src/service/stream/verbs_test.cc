@@ -21,6 +21,7 @@ namespace {
 constexpr Duration kSecond = Duration::seconds(1);
 const Stamp kAt = Stamp::from_micros(99);
 const JobLoadMetrics kLoad{9, 10, 11, kSecond, "v", {{"v", 5}, {"w", 1}}, 12, 13};
+const JobHealth kHealth{"s", Duration::micros(1), Duration::micros(2), Duration::micros(3)};
 
 std::vector<GoldenEncoding<Command>> commands() {
   return {
@@ -57,6 +58,7 @@ std::vector<GoldenEncoding<Command>> commands() {
       {Leave{"w", "p"}, "0701770170"},
       {RunDue{kAt, {{"s", kSecond}}}, "086300000000000000010173c0843d"},
       {Rescale{"j", 4, "p"}, "09016a040170"},
+      {ReportHealth{"w", "p", "j", Token(3), kHealth}, "0a01770170016a030173010203"},
   };
 }
 
@@ -85,6 +87,8 @@ std::vector<Answer> answers() {
           RunDueResult{3},
           JobDetails{"j", "p", job_status, progress, {1, 2}, kSecond, 3, "r", "x", report, 4},
           JobPage{{{"j", "p", job_status, progress}}},
+          JobDetails{.health = kHealth},
+          JobPage{{{.health = kHealth}}},
           WorkerPage{{{"w", "p", 2, 1, kAt}}},
           HeartbeatResult{{{"j", Token(3)}}},
           JobStats{1, 2, 3, 4, {5, 6, 7}, 8},
@@ -99,7 +103,9 @@ TEST(stream_verbs, records_of_all_releases_are_read) {
   expect_record<EventCounters>({"010203"});
   expect_record<JobRecord>(
       {"04020301650501670700000000000000080000000000000009000000000000000a00000000000000"
-       "0b0c0d000000000000000e0f000000000000001011121314017601017818191a1b1c"});
+       "0b0c0d000000000000000e0f000000000000001011121314017601017818191a1b1c",
+       "04020301650501670700000000000000080000000000000009000000000000000a00000000000000"
+       "0b0c0d000000000000000e0f000000000000001011121314017601017818191a1b1c01641e1f20"});
   expect_record<JobSpec>({"01020301650166016707"});
   expect_record<Checkpoint>({"01016301640165"});
   expect_record<WorkerRecord>({"010203000000000000000400000000000000"});
@@ -159,6 +165,7 @@ TEST(stream_verbs, each_command_needs_its_rights) {
       {LeaseJobs{.worker = "w", .pool = "a/p"}, kWorkerRights},
       {CommitCheckpoint{.worker = "w", .pool = "a/p"}, kWorkerRights},
       {EndAttempt{.worker = "w", .pool = "a/p"}, kWorkerRights},
+      {ReportHealth{.worker = "w", .pool = "a/p"}, kWorkerRights},
       {Leave{.worker = "w", .pool = "a/p"}, kWorkerRights},
   };
   for (const auto& row : kRows) {

@@ -38,6 +38,9 @@ inline constexpr Rule kToken = {
     .text = "Fencing token of the assignment, from the response to `take`.",
     .example = "4711"};
 
+// The format level that added ReportHealth, and from which only progress resets a job's failures.
+inline constexpr uint8_t kHealthLevel = 3;
+
 struct EndAttempt;
 
 struct LeaseJobs {
@@ -194,6 +197,41 @@ struct CommitCheckpoint {
     return FieldError();
   }
   bool operator==(const CommitCheckpoint&) const = default;
+};
+
+// Replaces the JobHealth of a running job.
+struct ReportHealth {
+  using Answer = JobEndResult;
+  static constexpr Verb kVerb = {
+      .name = "report",
+      .text = "Report whether a running job is stalled, and the latency of its records.",
+      .rights = kWorkerRights,
+      .http = "POST /v1/stream-workers/{worker...}/report",
+      .reply = "state",
+      .levels = {kHealthLevel}};
+  static constexpr Rule kStalledOn = {
+      .max = limits::kStreamStalledOnBytesMax,
+      .text = "If the job makes no progress: the step that it waits for.",
+      .example = R"("the sink alerts")"};
+  static constexpr Rule kLatency = {
+      .text = "A percentile of the time from when a record was sent until its rows were written.",
+      .example = R"("120ms")"};
+  std::string_view worker = {};
+  std::string_view pool = kDefaultPool;
+  std::string_view job = {};
+  Token token = {};
+  JobHealth health = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("worker", self.worker, kWorkerName);
+    io("pool", self.pool, kWorkPool);
+    io("job", self.job, kTakenJob);
+    io("token", self.token, kToken);
+    io("stalled_on", self.health.stalled_on, kStalledOn);
+    io("latency_p50", self.health.latency_p50, kLatency);
+    io("latency_p95", self.health.latency_p95, kLatency);
+    io("latency_p99", self.health.latency_p99, kLatency);
+  }
+  bool operator==(const ReportHealth&) const = default;
 };
 
 struct EndAttempt {

@@ -44,6 +44,8 @@ export interface Job {
   busy?: number
   blocked?: number
   checkpoint_time_ms?: number
+  /** The step that a running job waits for, if it makes no progress. */
+  stalled_on?: string
 }
 
 interface Partition {
@@ -180,6 +182,7 @@ const delayMax = 86_400_000
 const lateFrom = 5000
 
 function Running({ job, steps, slow }: { job: Details; steps: Step[]; slow: Bottleneck | null }) {
+  if (job.stalled_on) return <>The job is <Bad>stalled</Bad>: it waits for <span class="named">{job.stalled_on}</span>.</>
   const delay = job.event_time_lag_ms
   const late = delay !== undefined && delay < delayMax && `Results are ${text(latency(1000 * Math.max(0, delay)))} late.`
   const behind = (job.lag ?? 0) > 0 && `${plural(job.lag!, 'row')} ${job.lag === 1 ? 'is' : 'are'} not read yet.`

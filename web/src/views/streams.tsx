@@ -31,6 +31,7 @@ const firstLine = (error = '') => error.split('\n', 1)[0]!
 function State({ job }: { job: Job }) {
   if (job.state === 'failed') return <Bad>failed</Bad>
   if (job.state === 'waiting') return <Warn>{job.failures ? 'restarts soon' : 'waits for a worker'}</Warn>
+  if (job.stalled_on) return <Bad>stalled</Bad>
   return isSlow(job) ? <Warn>slow</Warn> : <>{job.state}</>
 }
 
@@ -38,6 +39,10 @@ function sentenceOf(jobs: Job[], workers: Worker[] | null) {
   const failed = jobs.filter((job) => job.state === 'failed')
   if (failed.length) {
     return <><Bad>{plural(failed.length, 'job')}</Bad> {failed.length === 1 ? 'has' : 'have'} failed{failed.length === 1 && <>: <span class="named">{failed[0]!.name}</span></>}.</>
+  }
+  const stalled = jobs.filter((job) => job.stalled_on)
+  if (stalled.length) {
+    return <><Bad>{plural(stalled.length, 'job')}</Bad> {stalled.length === 1 ? <>is stalled: <span class="named">{stalled[0]!.name}</span> waits for <span class="named">{stalled[0]!.stalled_on}</span></> : 'are stalled'}.</>
   }
   const waiting = jobs.filter((job) => job.state === 'waiting').length
   if (waiting) {

@@ -56,6 +56,16 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
       .add(progress.load.skipped);
   set_gauge("running", "1 while a worker runs the job.",
             job.job_status.state == stream::JobState::kRunning ? 1 : 0);
+  Labels with_step = labels;
+  const std::string_view step = job.health.stalled_on;
+  with_step.push_back({"step", is_plain_text(step) ? std::string(step) : ""});
+  metrics
+      .gauge("quorate_stream_job_stalled",
+             "1 while the job makes no progress. The label names the step that it waits for.",
+             with_step)
+      .set(step.empty() ? 0 : 1);
+  set_gauge("latency_p99_ms", "Time from when a record was sent until its rows were written.",
+            static_cast<uint64_t>(job.health.latency_p99.millis()));
   set_gauge("failures", "Consecutive failed attempts.", job.job_status.failures);
   set_gauge("lag_rows", "Rows in the job's sources that have not been read yet.",
             progress.load.lag);
