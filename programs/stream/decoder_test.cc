@@ -31,10 +31,11 @@ class Rows {
     decoder_ = std::move(*decoder);
     std::vector<kernel::ColumnSpec> columns = table.columns;
     columns.push_back({"the watermark", "TIMESTAMP"});
-    auto sink = make_line_sink(*engine_, columns, false, false, {[this](std::string_view text) {
-      text_ += text;
-      return Status::success();
-    }});
+    auto sink =
+        make_line_sink(*engine_, columns, LineFormat::kJson, {[this](std::string_view text) {
+          text_ += text;
+          return Status::success();
+        }});
     sink_ = std::move(*sink);
   }
 

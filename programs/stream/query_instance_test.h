@@ -47,7 +47,7 @@ class QueryInstance {
     auto decoder = RowDecoder::make(*engine_, statements_[0].table, "");
     EXPECT_TRUE(decoder.ok()) << decoder.status().message();
     decoder_ = std::move(*decoder);
-    auto sink = make_line_sink(*engine_, statements_[1].plan.columns, false, false,
+    auto sink = make_line_sink(*engine_, statements_[1].plan.columns, LineFormat::kJson,
                                {[this](std::string_view text) {
                                  text_ += text;
                                  return Status::success();

@@ -18,6 +18,7 @@
 #include "clients/http/node_discovery.h"
 #include "programs/stream/connectors/cluster/cluster_table_connector.h"
 #include "programs/stream/engine/job.h"
+#include "programs/stream/engine/plan_windows.h"
 #include "programs/stream/flink/translate.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
@@ -63,6 +64,7 @@ Options of worker:
   --name NAME               a unique name for this worker process (default: HOST-PID)
   --checkpoints PLACE       for state over 256 KiB: a directory that all workers share, or
                             s3://BUCKET/FOLDER, configured by the AWS_* environment variables
+                            (default for a cluster on this machine: in ~/.local/state/quorate)
   --python PROGRAM          enables Python functions with this interpreter. They run with all
                             permissions of your account (default: disabled)
   --memory SIZE             memory limit per job, for example 4GB; the state may use half
@@ -118,7 +120,7 @@ int explain(Job& job) {
 }
 
 int validate(Job& job) {
-  const auto problems = job.streaming_problems();
+  const auto problems = quorate::stream::streaming_problems(job.statements());
   for (const std::string& problem : problems) {
     std::cerr << problem << "\n";
   }

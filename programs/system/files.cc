@@ -171,4 +171,12 @@ Status write_error(const std::string& path) {
                 "cannot write " + path + ": " + std::strerror(errno));
 }
 
+std::string state_folder() {
+  if (const char* const state = std::getenv("XDG_STATE_HOME"); state != nullptr && *state == '/') {
+    return std::string(state) + "/quorate";
+  }
+  const char* const home = std::getenv("HOME");
+  return std::string(home == nullptr ? "/tmp" : home) + "/.local/state/quorate";
+}
+
 }  // namespace quorate::system

@@ -87,6 +87,10 @@ class AtomicFileWriter {
 // Syncs a file or a directory. The empty path is the current directory.
 [[nodiscard]] Status sync_path(const std::string& path);
 
+// Returns the directory in which our programs keep data for this user, ~/.local/state/quorate by
+// default. It may not exist yet.
+[[nodiscard]] std::string state_folder();
+
 // Returns the Status for a failed write to `path`, with the reason from errno.
 [[nodiscard]] Status write_error(const std::string& path);
 

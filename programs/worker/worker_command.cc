@@ -14,6 +14,7 @@
 #include "programs/runner/ctest.h"
 #include "programs/runner/processors.h"
 #include "programs/system/descriptor.h"
+#include "programs/system/files.h"
 #include "programs/worker/commands.h"
 #include "programs/worker/task_client.h"
 #include "programs/worker/worker.h"
@@ -48,15 +49,6 @@ Examples:
   quorate worker
   quorate worker --node build-1:8001 --pool gpu --slots gpu=2 --labels cuda12)";
 
-fs::path state_folder() {
-  const char* const state = std::getenv("XDG_STATE_HOME");
-  const char* const home = std::getenv("HOME");
-  return (state != nullptr && *state == '/'
-              ? fs::path(state)
-              : fs::path(home == nullptr ? "/tmp" : home) / ".local/state") /
-         "quorate/workers";
-}
-
 // Locks a state directory. Returns kAlreadyExists if another worker is using it.
 Result<system::Descriptor> lock_folder(const fs::path& folder) {
   std::error_code error;
@@ -77,7 +69,7 @@ Result<system::Descriptor> lock_folder(const fs::path& folder) {
 // Chooses a worker name whose state directory is not locked by another worker. The default is the
 // host name, with a suffix if necessary: the second worker on host build-3 is called build-3-2.
 Result<system::Descriptor> choose_name(const cli::Arguments& arguments, WorkerOptions& options) {
-  const fs::path all = arguments.value("--dir").value_or(state_folder().string());
+  const fs::path all = arguments.value("--dir").value_or(system::state_folder() + "/workers");
   const std::optional<std::string> name_flag = arguments.value("--name");
   const std::string first = name_flag.value_or(runner::host_name());
   for (int number = 1;; ++number) {

@@ -30,6 +30,10 @@ POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
     <dependency>
       <groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>4.4.0</version>
     </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId>
+      <version>4.4.0</version>
+    </dependency>
   </dependencies>
 </project>
 """
@@ -68,7 +72,7 @@ def jars():
     missing = [tool for tool in ("java", "mvn") if shutil.which(tool) is None]
     if missing:
         pytest.skip(f"not on this machine: {', '.join(missing)}")
-    if not (FETCHED / "made").exists():
+    if not (FETCHED / "made").exists() or (FETCHED / "made").read_text() != POM:
         FETCHED.mkdir(parents=True, exist_ok=True)
         (FETCHED / "pom.xml").write_text(POM)
         try:
@@ -80,7 +84,7 @@ def jars():
             pytest.skip(f"mvn fetched nothing within {FETCH_WITHIN} s")
         if done.returncode != 0:
             pytest.skip(f"mvn could not fetch Kafka: {done.stdout.strip()[-300:]}")
-        (FETCHED / "made").touch()
+        (FETCHED / "made").write_text(POM)
     return FETCHED / "jars"
 
 
@@ -136,12 +140,26 @@ class Broker:
         admin.create_topics([NewTopic(topic, partitions, 1)])
         admin.close()
 
+    def consumer_groups(self, *words):
+        """Returns the output of Kafka's tool kafka-consumer-groups."""
+        return subprocess.check_output(
+            [*self.java, "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+             "--bootstrap-server", self.address, *words], text=True, timeout=START_WITHIN)
+
+    def lag_of(self, group):
+        """Returns the committed offset and the lag of each partition."""
+        lines = map(str.split, self.consumer_groups("--describe", "--group", group).splitlines())
+        return {int(line[2]): (int(line[3]), int(line[5])) for line in lines if line[:1] == [group]}
+
     def producer(self):
         """Returns an idempotent producer, which sends no duplicates when the broker is killed."""
         return KafkaProducer(bootstrap_servers=self.address, enable_idempotence=True, **PATIENCE)
 
     def read(self, topic, isolation="read_committed"):
         """Returns all current messages of the topic as (key, value)."""
+        return [(message.key, message.value) for message in self.messages(topic, isolation)]
+
+    def messages(self, topic, isolation="read_committed"):
         consumer = KafkaConsumer(bootstrap_servers=self.address, isolation_level=isolation,
                                  enable_auto_commit=False)
         parts = [TopicPartition(topic, part) for part in consumer.partitions_for_topic(topic)]
@@ -151,6 +169,6 @@ class Broker:
         found = []
         while any(consumer.position(part) < ends[part] for part in parts):
             for messages in consumer.poll(timeout_ms=500).values():
-                found += [(message.key, message.value) for message in messages]
+                found += messages
         consumer.close()
         return found

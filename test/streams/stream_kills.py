@@ -28,11 +28,15 @@ JOB = """
 CREATE TABLE bid (id BIGINT, auction BIGINT, price BIGINT, date_time TIMESTAMP)
   WITH (connector = 'kafka', brokers = '{brokers}', watermark = 'date_time');
 CREATE TABLE dear (id BIGINT, price BIGINT) WITH (connector = 'kafka', brokers = '{brokers}');
+CREATE TABLE eager (id BIGINT, price BIGINT)
+  WITH (connector = 'kafka', brokers = '{brokers}', delivery = 'exactly_once_eager',
+        key = 'id % 2');
 CREATE TABLE hot (auction BIGINT, ended BIGINT, n BIGINT, total BIGINT)
   WITH (connector = 'kafka', brokers = '{brokers}', key = 'auction');
 CREATE TABLE hot_queue (auction BIGINT, ended BIGINT, n BIGINT, total BIGINT)
   WITH (connector = 'queue');
 INSERT INTO dear SELECT id, price FROM bid WHERE price % 3 = 0;
+INSERT INTO eager SELECT id, price FROM bid WHERE price % 3 = 0;
 INSERT INTO hot SELECT auction, epoch(window_end)::BIGINT, count(*), sum(price)::BIGINT
   FROM tumble(bid, date_time, INTERVAL 2 SECOND) GROUP BY auction, window_end;
 INSERT INTO hot_queue SELECT auction, epoch(window_end)::BIGINT, count(*), sum(price)::BIGINT
@@ -40,6 +44,7 @@ INSERT INTO hot_queue SELECT auction, epoch(window_end)::BIGINT, count(*), sum(p
 """
 START = 1767225600  # 2026-01-01
 PARTITIONS = 2
+OUTPUTS = ("dear", "eager", "hot")  # the topics that the job writes
 # The victims, in rotation. A checkpoint's rows are sent again if a worker dies before the next
 # checkpoint, and most kills fall into that interval.
 TURNS = ("worker", "leader", "worker", "broker")
@@ -82,7 +87,7 @@ class Load(threading.Thread):
         for number, second, price in self.bids:
             windows[number % 11, START + second // 2 * 2 + 2].append(price)
         hot = [(*window, len(prices), sum(prices)) for window, prices in windows.items()]
-        return {"dear": dear, "hot": hot, "hot_queue": hot}
+        return {"dear": dear, "eager": dear, "hot": hot, "hot_queue": hot}
 
 
 class Found:
@@ -93,7 +98,7 @@ class Found:
         self.from_queue = []
 
     def read(self):
-        bodies = {name: [value for _, value in self.broker.read(name)] for name in ("dear", "hot")}
+        bodies = {name: [value for _, value in self.broker.read(name)] for name in OUTPUTS}
         with redis.Redis(port=self.cluster.running()[0].resp, protocol=3) as client:
             while messages := client.execute_command("QUEUE.CONSUME", "hot_queue", "COUNT", 1000):
                 client.execute_command("QUEUE.ACK", "hot_queue",
@@ -144,7 +149,7 @@ def kill_leader(cluster):
 
 def run_under_kills(directory, cluster, broker, kills, seed=26):
     """Returns one line for each table with wrong rows, and the counts."""
-    for topic in ("bid", "dear", "hot"):
+    for topic in ("bid", *OUTPUTS):
         broker.create(topic, PARTITIONS)
     (directory / "bids.sql").write_text(JOB.format(brokers=broker.address))
     killed, chance = collections.Counter(), random.Random(seed)
@@ -192,6 +197,9 @@ def run_under_kills(directory, cluster, broker, kills, seed=26):
         if lost or more:
             faults.append(f"{name}: {len(lost)} rows are lost, as {lost[:3]}; {len(more)} are too "
                           f"many, as {more[:3]}; the job: {seen}")
+    for key in range(PARTITIONS):
+        if (ids := [one for one, _ in now["eager"] if one % PARTITIONS == key]) != sorted(ids):
+            faults.append(f"eager: the rows of the key {key} are out of order")
     return faults, {"kills": dict(killed), "rows read": len(load.bids), "attempts": seen["attempt"],
                     "rows written": sum(map(len, now.values())), "state": seen["state"]}
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Submits jobs to a cluster, kills processes, and checks the results with a Redis client."""
 import json
+import os
 import pathlib
 import random
 import subprocess
@@ -53,12 +54,13 @@ class Workers:
     def __init__(self, cluster, directory):
         self.nodes = ",".join(f"127.0.0.1:{node.resp}" for node in cluster.nodes.values())
         self.log = open(directory / "workers.log", "ab")
+        self.environment = {"XDG_STATE_HOME": str(directory)}  # for the default of --checkpoints
         self.running = []
 
     def start(self, *options):
         self.running.append(subprocess.Popen(
             ["setpriv", "--pdeathsig", "KILL", BINARY, "stream", "worker", "--cluster", self.nodes,
-             *options], stdout=self.log, stderr=self.log))
+             *options], stdout=self.log, stderr=self.log, env={**os.environ, **self.environment}))
 
     def __enter__(self):
         return self

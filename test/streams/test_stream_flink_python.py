@@ -105,8 +105,9 @@ def test_a_function_reads_and_writes_packed_values():
     skipped, texts = [], ["LIST", ["VARCHAR"]]
     call = program["FlinkFunction"](
         {"name": "f", "label": "f", "signature": [texts, texts], "script": "job.sql", "line": 1,
-         "source": "def f(v): return v + [v[0] * 2] if v else [1]", "skips": True,
-         "is_step": False, "takes_lists": False}, lambda: skipped.append(1))
+         "source": "def f(v): return v + [v[0] * 2] if v else [1]", "on_error": "skip",
+         "is_step": False, "takes_lists": False, "concurrency": 1, "key": None},
+        lambda: skipped.append(1))
     assert call("=3%2C2%3D%2C1%3Da%252C%2C,") == "=a%2C,=,,=a%2Ca%2C,"
     assert (call(None), skipped) == (None, [])
     assert (call("=,"), skipped) == (None, [1])

@@ -83,8 +83,9 @@ def test_batch_table_and_aggregate_functions_work(tmp_path):
               + function("both_of(x BIGINT) RETURNS BIGINT[]", "yield from (x, -1)")
               + function("spread(x BIGINT[]) RETURNS BIGINT", "print('hi'); return max(x) - min(x)")
               + """CREATE FUNCTION twice(x) AS 2 * x;
-                   SELECT max(size(n)), sum(list_sum(both_of(n))), twice(spread(list(n))) FROM t""")
-    assert rows(run(tmp_path, script)) == [(2048, 4999 * 2500 - 5000, 9998)]
+                   SELECT max(size(n)) > 1, sum(list_sum(both_of(n))), twice(spread(list(n)))
+                   FROM t""")
+    assert rows(run(tmp_path, script)) == [(True, 4999 * 2500 - 5000, 9998)]
 
 
 @pytest.mark.parametrize("batch", ["false", "true"])
@@ -125,6 +126,10 @@ def test_a_python_function_can_reuse_the_mutable_object_that_it_returns(
     (function("f(x BIGINT) RETURNS INT", "os.kill(os.getpid(), 11)"), "died of signal 11"),
     (function("f(x BIGINT) RETURNS INT", "time.sleep(999)", "timeout = 1"), "not returned in time"),
     (function("f(x BIGINT) RETURNS INT", "pass", "retries = 1"), "2:1: .*invalid option retries"),
+    (function("f(x BIGINT) RETURNS INT", "pass", "concurrency = 2, batch = true"), "only one of"),
+    (function("f(x BIGINT) RETURNS INT", "pass", "concurrency = 2, key = 'y'"), "name a parameter"),
+    (function("f(x BIGINT) RETURNS INT", "pass", "on_error = 'return'"), "needs RETURNS STRUCT"),
+    (function("f(x BIGINT) RETURNS INT[]", "pass", "keyed = true"), "begin with the event time"),
     (function("f(x INTERVAL) RETURNS INT", "pass"), "cannot receive or return the type INTERVAL"),
     (function("upper(x BIGINT) RETURNS INT", "pass"), "this name already exists"),
     ("CREATE FUNCTION f(x INT) RETURNS INT LANGUAGE rust AS $$ $$;", "2:47: write CREATE FUNCTION"),

@@ -20,8 +20,8 @@ import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass, replace
-from typing import (IO, TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapping, Optional,
-                    Sequence, Tuple, Union)
+from typing import (IO, TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapping,
+                    MutableMapping, Optional, Protocol, Sequence, Set, Tuple, Union)
 
 from .jobs import JobFailed, SubmittedJob
 from .keys import Options
@@ -31,8 +31,8 @@ from .shipping import LOADER, source_of
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["Aggregate", "Job", "JobFailed", "KeyedStream", "Stream", "SubmittedJob", "Window",
-           "apply", "avg", "count", "hop", "max", "min", "session", "sum", "tumble"]
+__all__ = ["Aggregate", "Context", "Job", "JobFailed", "KeyedStream", "Stream", "SubmittedJob",
+           "Window", "apply", "avg", "count", "hop", "max", "min", "session", "sum", "tumble"]
 
 Row = Dict[str, Any]
 Kind = Union[type, str]  # a Python type, or the name of an SQL type
@@ -180,6 +180,20 @@ def apply(function: Callable[[List[Row]], Any], returns: Kind) -> Aggregate:
     return Aggregate(function, kind=_type_of(returns))
 
 
+class Context(Protocol):
+    """The last argument of the functions of KeyedStream.process(), valid during the call."""
+    key: Any  # the value of the key column, or a dict if there are several
+    state: MutableMapping[Any, Any]  # the state of the key; names and values must be picklable
+    time: datetime.datetime  # the event time of the row or timer
+
+    def set_timer(self, when: datetime.datetime) -> None:
+        """Makes the job call on_timer once event time has passed `when`. A key has at most one
+        timer for each time."""
+
+    def cancel_timer(self, when: datetime.datetime) -> None:
+        """Removes the key's timer for this time, if it has one."""
+
+
 @dataclass(frozen=True)
 class _Code:
     """A copy of a user's function, and the step that calls it."""
@@ -210,6 +224,8 @@ class _Node:
     code: Optional[_Code] = None
     query: Callable[..., str] = str  # gets the names of the inputs
     needs: Tuple[str, ...] = ()  # the statements that create its table or its functions
+    concurrency: int = 1  # how many calls of `code` may run at once
+    ordered_by: Tuple[str, ...] = ()  # the calls for equal values of these columns run in order
 
     def calls_python(self) -> bool:
         return (self.code is not None
@@ -239,49 +255,80 @@ class _Script:
     def _view(self, node: _Node) -> str:
         if node not in self._names:
             query = self._steps(node) if node.code else node.query(*map(self._view, node.inputs))
-            is_shared = self._readers[node] > 1 and node.calls_python()
+            is_shared = (self._readers[node] > 1 and node.calls_python()
+                         and node not in self._job._keeps_failures)
             kind = "MATERIALIZED VIEW" if is_shared else "VIEW"
             self._names[node] = f"step_{node.number}"
             self.statements += [*node.needs, f"CREATE {kind} {self._names[node]} AS {query};"]
         return self._names[node]
 
+    def _may_fuse(self, node: _Node) -> bool:
+        return node.concurrency == 1 and node not in self._job._keeps_failures
+
     def _steps(self, last: _Node) -> str:
         """Returns a query that runs this step, and those before it that nothing else reads, in one
         call of Python."""
-        codes: List[_Code] = []
-        columns: List[List[str]] = []
-        given = last
-        while given.code is not None and (given is last or self._readers[given] == 1):
-            codes.insert(0, given.code)
-            columns.insert(0, list(given.columns))
+        steps, given = [last], last.inputs[0]
+        while (given.code is not None and self._readers[given] == 1 and self._may_fuse(last)
+               and self._may_fuse(given)):
+            steps.insert(0, given)
             given = given.inputs[0]
-        table = self._view(given)
+        table, codes = self._view(given), [step.code for step in steps if step.code]
         is_list = any(code.step == "flat_map" for code in codes)
-        body, depth = [], 0
-        for number, code in enumerate(codes):
-            body += ["    " * depth + line.format(f"_call_{number}",
-                                                  skip="continue" if depth else "return")
-                     for line in _STEPS[code.step]]
-            depth += code.step == "flat_map"
-            if code.step in ("map", "flat_map") and number + 1 < len(codes):
-                # An omitted column is None in the next step, as it is if the steps are not fused.
-                # If the row has an unknown key, that would hide a misspelt column.
-                empty = dict.fromkeys(columns[number])
-                body += ["    " * depth + line for line in (
-                    "row = _step_copy(row)",
-                    f"if isinstance(row, dict) and len(row) < {len(empty)} "
-                    f"and row.keys() < {empty!r}.keys():",
-                    f"    row = dict({empty!r}, **row)")]
-        body.append("    " * depth + ("yield dict.copy(row)" if is_list else "return row"))
-        name = f"_step_{last.number}"
+        name, time = f"_step_{last.number}", f", {_TIME}" if last.has_time else ""
+        parameters, arguments = f"given STRUCT({_declared(given.columns)})", _packed(given.columns)
+        result = f"STRUCT({_declared(last.columns)}){'[]' if is_list else ''}"
+        options: Dict[str, Any] = {"concurrency": last.concurrency} if last.concurrency > 1 else {}
+        if last.concurrency > 1 and last.ordered_by:
+            kind, key = _key_of(given.columns, last.ordered_by)
+            parameters, arguments = f"{parameters}, row_key {kind}", f"{arguments}, {key}"
+            options["key"] = "row_key"
+        call = f"{name}({arguments})"
+        if last in self._job._keeps_failures:
+            result, options["on_error"] = f"STRUCT(value {result}, error VARCHAR)", "return"
         self.statements.append(self._job._function(
-            name, f"(given STRUCT({_declared(given.columns)})) "
-            f"RETURNS STRUCT({_declared(last.columns)}){'[]' if is_list else ''}", body, codes))
-        call = f"{name}({_packed(given.columns)})"
-        time = f", {_TIME}" if last.has_time else ""
-        values = ", ".join(f"_made.{_quoted(name)} AS {_quoted(name)}" for name in last.columns)
-        return (f"SELECT {values}{time} FROM (SELECT {f'unnest({call})' if is_list else call} "
-                f"AS _made{time} FROM {table}) WHERE _made IS NOT NULL")
+            name, f"({parameters}) RETURNS {result}", _body_of(steps, is_list), codes, **options))
+        if last in self._job._keeps_failures:
+            calls = f"step_{last.number}_calls"
+            self.statements.append(f"CREATE MATERIALIZED VIEW {calls} AS "
+                                   f"SELECT *, {call} AS _outcome FROM {table};")
+            table, call = calls, "(_outcome).value"
+        return _rows_of(f"unnest({call})" if is_list else call, last.columns, time, table)
+
+
+def _body_of(steps: Sequence[_Node], is_list: bool) -> List[str]:
+    """Returns the lines of a function that passes its argument `row` through these steps."""
+    body, depth = [], 0
+    for number, node in enumerate(steps):
+        step = node.code.step if node.code else ""
+        body += ["    " * depth + line.format(f"_call_{number}",
+                                              skip="continue" if depth else "return")
+                 for line in _STEPS[step]]
+        depth += step == "flat_map"
+        if step in ("map", "flat_map") and number + 1 < len(steps):
+            # An omitted column is None in the next step, as it is if the steps are not fused.
+            # If the row has an unknown key, that would hide a misspelt column.
+            empty = dict.fromkeys(node.columns)
+            body += ["    " * depth + line for line in (
+                "row = _step_copy(row)",
+                f"if isinstance(row, dict) and len(row) < {len(empty)} "
+                f"and row.keys() < {empty!r}.keys():",
+                f"    row = dict({empty!r}, **row)")]
+    return [*body, "    " * depth + ("yield dict.copy(row)" if is_list else "return row")]
+
+
+def _rows_of(struct: str, columns: Iterable[str], time: str, table: str) -> str:
+    """Returns a query for the fields of `struct`, without the rows for which it is NULL."""
+    values = ", ".join(f"_made.{_quoted(name)} AS {_quoted(name)}" for name in columns)
+    return (f"SELECT {values}{time} FROM (SELECT {struct} AS _made{time} FROM {table}) "
+            "WHERE _made IS NOT NULL")
+
+
+def _key_of(columns: Mapping[str, str], keys: Sequence[str]) -> Tuple[str, str]:
+    """Returns the SQL type and the expression of one value that holds these key columns."""
+    if len(keys) == 1:
+        return columns[keys[0]], _quoted(keys[0])
+    return f"STRUCT({_declared({key: columns[key] for key in keys})})", _packed(keys)
 
 
 class SubmitOptions(Options, total=False):
@@ -294,14 +341,14 @@ class SubmitOptions(Options, total=False):
 
 class Job:
     """A stream job. With `on_error="fail"`, an exception in a function ends the job; with "skip",
-    the row is dropped. `timeout` is the number of seconds that a step may take for a batch of up to
-    2,048 rows."""
+    the row is dropped. `timeout` is the number of seconds that one call of a function may take."""
 
     def __init__(self, name: str, *, on_error: str = "fail", timeout: int = 60) -> None:
         self.name = name
         self._options = {"on_error": on_error, "timeout": timeout}
         self._numbers = itertools.count(1)
         self._results: List[Tuple[_Node, str]] = []  # each with the SQL in front of its query
+        self._keeps_failures: Set[_Node] = set()  # the steps for which failures() was called
 
     def source(self, name: str, columns: Columns, *, time: Optional[str] = None,
                delay: Length = 0, **options: Any) -> Stream:
@@ -391,15 +438,19 @@ class Job:
         if run.returncode != 0:
             raise JobFailed("".join(last).strip() or f"exit code {run.returncode}")
 
-    def _function(self, name: str, signature: str, body: List[str], codes: List[_Code]) -> str:
-        """Returns the statement that creates a function. `body` gets its argument as `row`, and
-        calls the codes as _call_0, _call_1 and so on."""
+    def _function(self, name: str, signature: str, body: List[str], codes: List[_Code],
+                  **options: Any) -> str:
+        """Returns the statement that creates a function. `body` gets its arguments as `row` and
+        `other`, and calls the codes as _call_0, _call_1 and so on."""
         calls = "".join(f"_call_{number} = {code.source}\n" for number, code in enumerate(codes))
-        source = _HELPERS + calls + f"def {name}(row):\n" + "".join(f"    {one}\n" for one in body)
+        if codes[-1].step == "on_timer":
+            calls += f"on_timer = _call_{len(codes) - 1}\n"
+        lines = "".join(f"    {one}\n" for one in body)
+        source = f"{_HELPERS}{calls}def {name}(row, other=None):\n{lines}"
         quote = "$python$"
         while quote in source:
             quote = quote[:-1] + "_$"
-        options = {**self._options, "step": ", ".join(code.label for code in codes)}
+        options = {**self._options, **options, "step": ", ".join(code.label for code in codes)}
         return (f"CREATE FUNCTION {name}{signature} LANGUAGE python {_with(options)} "
                 f"AS {quote}\n{source}{quote};")
 
@@ -420,14 +471,31 @@ class Stream:
     def has_time(self) -> bool:
         return self._node.has_time
 
-    def map(self, function: Callable[[Row], Row], columns: Optional[Columns] = None) -> Stream:
-        """Transforms each row. Pass `columns` if the result has different columns."""
-        return self._then("map", function, columns)
+    def map(self, function: Callable[[Row], Row], columns: Optional[Columns] = None, *,
+            concurrency: int = 1) -> Stream:
+        """Transforms each row. Pass `columns` if the result has different columns. `concurrency`
+        is the number of threads that call the function; the results keep the order of the rows."""
+        return self._then("map", function, columns, concurrency)
 
     def flat_map(self, function: Callable[[Row], Iterable[Row]],
-                 columns: Optional[Columns] = None) -> Stream:
+                 columns: Optional[Columns] = None, *, concurrency: int = 1) -> Stream:
         """Transforms each row into any number of rows."""
-        return self._then("flat_map", function, columns)
+        return self._then("flat_map", function, columns, concurrency)
+
+    def failures(self) -> Stream:
+        """Yields the rows on which the last step has failed, with the additional column "error".
+        These failures then do not end the job."""
+        step = self._node
+        if step.code is None:
+            raise ValueError("failures() must follow map(), flat_map() or filter() with a function")
+        given = step.inputs[0].columns
+        if "error" in given:
+            raise ValueError("failures() adds the column error, which the step's input already has")
+        self._job._keeps_failures.add(step)
+        time = f", {_TIME}" if self.has_time else ""
+        return self._of(lambda name: f"SELECT {_listed(given)}, (_outcome).error AS error{time} "
+                        f"FROM {name}_calls WHERE (_outcome).error IS NOT NULL",
+                        {**given, "error": "VARCHAR"}, self.has_time)
 
     def filter(self, condition: Union[Callable[[Row], Any], str]) -> Stream:
         """Keeps the rows for which a function is true. An SQL condition also works, and is much
@@ -511,10 +579,13 @@ class Stream:
             output.seek(0)
             return [json.loads(line) for line in output]
 
-    def _then(self, step: str, function: Callable[[Row], Any],
-              columns: Optional[Columns]) -> Stream:
+    def _then(self, step: str, function: Callable[[Row], Any], columns: Optional[Columns],
+              concurrency: int = 1, ordered_by: Tuple[str, ...] = ()) -> Stream:
+        if not isinstance(concurrency, int) or concurrency < 1:
+            raise ValueError(f"concurrency must be a positive int, not {concurrency!r}")
         node = _Node(next(self._job._numbers), self.columns if columns is None else _typed(columns),
-                     self.has_time, (self._node,), _code_of(step, function))
+                     self.has_time, (self._node,), _code_of(step, function),
+                     concurrency=concurrency, ordered_by=ordered_by)
         has_keys = step != "flat_map" and all(key in node.columns for key in self._keys)
         return Stream(self._job, node, self._keys if has_keys else ())
 
@@ -547,6 +618,37 @@ class KeyedStream:
             raise ValueError("sessions need a key: call key_by() before")
         return replace(self, _window=window)
 
+    def map(self, function: Callable[[Row], Row], columns: Optional[Columns] = None, *,
+            concurrency: int = 1) -> Stream:
+        """Like Stream.map(), but the calls for one key run one after the other."""
+        return self._single_rows("map")._then("map", function, columns, concurrency, self._keys)
+
+    def flat_map(self, function: Callable[[Row], Iterable[Row]],
+                 columns: Optional[Columns] = None, *, concurrency: int = 1) -> Stream:
+        """Like Stream.flat_map(), but the calls for one key run one after the other."""
+        return self._single_rows("flat_map")._then("flat_map", function, columns, concurrency,
+                                                   self._keys)
+
+    def process(self, function: Callable[[Row, Context], Optional[Iterable[Row]]],
+                columns: Optional[Columns] = None, *,
+                on_timer: Optional[Callable[[Context], Optional[Iterable[Row]]]] = None) -> Stream:
+        """Calls the function for each row in event-time order, with the state and the timers of
+        its key. Both functions yield or return any number of rows."""
+        rows = self._single_rows("process")
+        rows._need_time("process()")
+        codes = [_code_of("process", function)]
+        if on_timer is not None:
+            codes.append(_code_of("on_timer", on_timer))
+        made = rows.columns if columns is None else _typed(columns)
+        name, (kind, key) = f"_step_{next(rows._job._numbers)}", _key_of(rows.columns, self._keys)
+        definition = rows._job._function(
+            name, f"(row_time TIMESTAMP, row_key {kind}, given STRUCT({_declared(rows.columns)})) "
+            f"RETURNS STRUCT({_declared(made)})[]", ["return _call_0(row, other)"], codes,
+            keyed=True)
+        call = f"unnest({name}({_TIME}, {key}, {_packed(rows.columns)}))"
+        result = rows._of(lambda table: _rows_of(call, made, f", {_TIME}", table), made, True)
+        return Stream(rows._job, replace(result._node, needs=(definition,)))
+
     def aggregate(self, **aggregates: Aggregate) -> Stream:
         """Yields a row for each group, with its keys, window_start, window_end and these columns.
         Without a window, the row of a key is updated as events arrive."""
@@ -569,6 +671,11 @@ class KeyedStream:
         reduced = groups._of(lambda rows: f"SELECT {values} FROM {rows} WHERE _made IS NOT NULL",
                              columns, False)
         return replace(reduced, _keys=self._keys)
+
+    def _single_rows(self, step: str) -> Stream:
+        if self._window is not None or not self._keys:
+            raise ValueError(f"{step}() must follow key_by() with a key, and no window")
+        return self._rows
 
     def _group(self, aggregates: Mapping[str, Tuple[str, str]], needs: List[str]) -> Stream:
         """`aggregates` has an expression and a type for each column that is computed."""

@@ -12,13 +12,14 @@
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
+#include "programs/stream/engine/operators/operator.h"
 
 namespace quorate::stream {
 namespace {
 
-std::vector<kernel::ColumnSpec> with_headers_as_text(std::vector<kernel::ColumnSpec> columns) {
+std::vector<kernel::ColumnSpec> with_text_columns(std::vector<kernel::ColumnSpec> columns) {
   for (kernel::ColumnSpec& column : columns) {
-    if (column.name == "_headers") {
+    if (column.name == "_headers" || column.name == "_key") {
       column.type = "VARCHAR";
     }
   }
@@ -34,14 +35,14 @@ std::vector<kernel::TypedBatchBuilder::Type> value_types(
   return types;
 }
 
-std::string headers_of(const MessageMetadata& message) {
+std::string headers_of(const MessageMetadata& message, std::string (*escape)(std::string_view)) {
   std::string text = "{";
   for (const auto& [name, value] : message.headers) {
     if (text.size() != 1) {
       text += ",";
     }
-    text += json_string(escape_if_binary(name)) + ":" +
-            (value ? json_string(escape_if_binary(*value)) : "null");
+    text +=
+        json_string(escape_if_binary(name)) + ":" + (value ? json_string(escape(*value)) : "null");
   }
   return text + "}";
 }
@@ -49,7 +50,9 @@ std::string headers_of(const MessageMetadata& message) {
 }  // namespace
 
 MessageMetadataColumns::MessageMetadataColumns(const kernel::ConnectorTable& table)
-    : columns_(with_headers_as_text(table.message)), rows_(value_types(columns_)) {}
+    : columns_(with_text_columns(table.message)),
+      escape_(option(table, "format") == "raw" ? escape_as_blob : escape_if_binary),
+      rows_(value_types(columns_)) {}
 
 kernel::Batch MessageMetadataColumns::batch(std::span<const MessageMetadata> messages,
                                             std::span<const size_t> origins) {
@@ -68,7 +71,7 @@ void MessageMetadataColumns::set(size_t column, size_t row, const MessageMetadat
   if ((name == "_key" && !message.key) || (name == "_timestamp" && !message.time)) {
     rows_.set_null(column, row);
   } else if (name == "_key" || name == "_headers") {
-    texts_.push_back(name == "_key" ? escape_if_binary(*message.key) : headers_of(message));
+    texts_.push_back(name == "_key" ? escape_(*message.key) : headers_of(message, escape_));
     rows_.set_text(column, row, texts_.back());
   } else {
     if (name == "_timestamp") {
@@ -160,8 +163,9 @@ Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,
   std::unique_ptr<RowDecoder> decoder(new RowDecoder());
   const std::vector<bool> used = required_columns(engine, table);
   decoder->skips_errors_ = option(table, "on_error") == "skip";
-  decoder->is_csv_ = option(table, "format") == "csv";
-  if (decoder->is_csv_) {
+  if (has_verbatim_format(table)) {
+    RETURN_IF_ERROR(decoder->prepare_verbatim(engine, without_computed(table)));
+  } else if (option(table, "format") == "csv") {
     RETURN_IF_ERROR(decoder->prepare_csv(engine, without_computed(table), used, header));
   } else {
     RETURN_IF_ERROR(decoder->prepare_json(engine, without_computed(table), used));
@@ -173,8 +177,19 @@ Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,
   return decoder;
 }
 
+Status RowDecoder::prepare_verbatim(kernel::Engine& engine, const ConnectorTable& table) {
+  format_ = option(table, "format") == "raw" ? Format::kRaw : Format::kText;
+  // encode() only changes the type, so it also accepts bytes that are not UTF-8.
+  const std::string value = format_ == Format::kRaw ? "encode(line)" : "line";
+  auto chain = engine.compile({{"line", "VARCHAR"}}, conversion_query(table, {value}, "edge"));
+  RETURN_IF_ERROR(chain);
+  chain_ = std::move(*chain);
+  return Status::success();
+}
+
 Status RowDecoder::prepare_csv(kernel::Engine& engine, const ConnectorTable& table,
                                const std::vector<bool>& used, std::string_view header) {
+  format_ = Format::kCsv;
   const auto fields = csv_columns(table, header);
   RETURN_IF_ERROR(fields);
   fields_ = fields->count;
@@ -239,9 +254,12 @@ Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& ta
   if (!table.message.empty()) {
     for (const ColumnSpec& column : metadata_columns_.emplace(table).columns()) {
       input.push_back(column);
-      if (column.name == "_headers") {
-        from = "(SELECT * REPLACE (_headers::JSON::MAP(VARCHAR, VARCHAR) AS _headers) FROM edge)";
-      }
+    }
+    for (const ColumnSpec& column : table.message) {
+      const std::string text =
+          column.name == "_headers" ? "_headers::JSON::MAP(VARCHAR, VARCHAR)" : column.name;
+      from = "(SELECT * REPLACE (" + text + "::" + column.type + " AS " + column.name + ") FROM " +
+             from + ")";
     }
   }
   auto rows = engine.compile(input, table_query(table, from));
@@ -251,13 +269,16 @@ Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& ta
 }
 
 Status RowDecoder::parse_lines(Lines lines) {
-  if (!is_csv_ && std::ranges::any_of(lines, is_json_null)) {
+  if (is_verbatim()) {
+    return parse_verbatim_lines(lines);
+  }
+  if (!is_csv() && std::ranges::any_of(lines, is_json_null)) {
     return Status(Code::kInvalidArgument, "the line is not a JSON object");
   }
   if (has_missing_fields_) {
     return parse_complete_lines(lines);
   }
-  if (!is_csv_) {
+  if (!is_csv()) {
     for (size_t row = 0; row < lines.size(); ++row) {
       texts_->set(0, row, lines[row]);
     }
@@ -282,6 +303,19 @@ Status RowDecoder::parse_lines(Lines lines) {
       }
     }));
     RETURN_IF_ERROR(type_error);
+  }
+  return Status::success();
+}
+
+Status RowDecoder::parse_verbatim_lines(Lines lines) {
+  for (size_t row = 0; row < lines.size(); ++row) {
+    if (lines[row].data() == nullptr) {
+      texts_->set_null(0, row);
+    } else if (format_ == Format::kRaw || is_utf8(lines[row])) {
+      texts_->set(0, row, lines[row]);
+    } else {
+      return Status(Code::kInvalidArgument, "the line is not UTF-8; use format = 'raw'");
+    }
   }
   return Status::success();
 }
@@ -351,7 +385,7 @@ Status RowDecoder::push_texts(Lines texts, Origins origins, const Input& input) 
     }
     return status;
   }
-  if (!is_csv_ && !std::exchange(has_missing_fields_, true)) {
+  if (format_ == Format::kJson && !std::exchange(has_missing_fields_, true)) {
     return push_texts(texts, origins, input);
   }
   return push_line_by_line(texts, origins, input);
@@ -421,9 +455,9 @@ Status RowDecoder::reject(const Input& input, size_t line, const Status& status)
   if (!skips_errors_) {
     const bool is_time = status.message().ends_with("to TIMESTAMP") ||
                          status.message().ends_with("to TIMESTAMP WITH TIME ZONE");
-    return Status(Code::kInvalidArgument, location + ": " + status.message() +
+    return Status(Code::kInvalidArgument, escape_if_binary(location + ": " + status.message()) +
                                               (is_time ? kTimeHint : "") + "\n  " +
-                                              std::string(input.lines[line].substr(0, 200)));
+                                              truncated(escape_if_binary(input.lines[line])));
   }
   ++skipped_;
   pending_skipped_.push_back({escape_if_binary(location), escape_if_binary(input.lines[line]),

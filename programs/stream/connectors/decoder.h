@@ -40,7 +40,7 @@ class MessageMetadataColumns {
   explicit MessageMetadataColumns(const kernel::ConnectorTable& table);
 
   // Returns the columns of the batch. The column `_headers` has the message's headers as a JSON
-  // string.
+  // string. Where the table has a BLOB, the batch has its escaped text.
   [[nodiscard]] const std::vector<kernel::ColumnSpec>& columns() const { return columns_; }
   // Returns a batch whose row i has the metadata of messages[numbers[i]]. The batch is valid until
   // the next call.
@@ -51,6 +51,7 @@ class MessageMetadataColumns {
   void set(size_t column, size_t row, const MessageMetadata& message);
 
   const std::vector<kernel::ColumnSpec> columns_;
+  std::string (*const escape_)(std::string_view);  // converts keys and header values to text
   kernel::TypedBatchBuilder rows_;
   std::deque<std::string> texts_;
 };
@@ -63,7 +64,7 @@ struct SkippedLine {
 
 class RowDecoder {
  public:
-  // The table's option `format` is json (default), debezium or csv. Columns that no query uses are
+  // The table's option `format` selects the parser. Columns that no query uses are
   // NULL. `header` is the header line of a CSV file, if it has one.
   [[nodiscard]] static Result<std::unique_ptr<RowDecoder>> make(kernel::Engine& engine,
                                                                 const kernel::ConnectorTable& table,
@@ -77,7 +78,13 @@ class RowDecoder {
                             std::span<const MessageMetadata> messages = {});
   [[nodiscard]] bool needs_metadata() const { return metadata_columns_ || changelog_decoder_; }
   // True if an empty line is a row: in CSV with one column, that is how NULL is written.
-  [[nodiscard]] bool reads_empty_lines() const { return is_csv_ && fields_ == 1; }
+  [[nodiscard]] bool reads_empty_lines() const {
+    return is_verbatim() || (is_csv() && fields_ == 1);
+  }
+  // True if each line is the value of the only column. A line whose data() is null is then NULL.
+  [[nodiscard]] bool is_verbatim() const {
+    return format_ == Format::kText || format_ == Format::kRaw;
+  }
   [[nodiscard]] uint64_t skipped_lines() const { return skipped_; }
   // Returns the lines that were skipped since the last call.
   [[nodiscard]] std::vector<SkippedLine> take_skipped() {
@@ -87,6 +94,7 @@ class RowDecoder {
   [[nodiscard]] std::vector<std::string> missing_columns() const;
 
  private:
+  enum class Format : uint8_t { kJson, kCsv, kText, kRaw };
   struct Input {  // the arguments of push()
     std::span<const std::string_view> lines;
     const std::string& name;
@@ -98,12 +106,16 @@ class RowDecoder {
   using Origins = std::span<const size_t>;  // for each text, the index of its input line
 
   RowDecoder() = default;
+  [[nodiscard]] bool is_csv() const { return format_ == Format::kCsv; }
+  [[nodiscard]] Status prepare_verbatim(kernel::Engine& engine,
+                                        const kernel::ConnectorTable& table);
   [[nodiscard]] Status prepare_csv(kernel::Engine& engine, const kernel::ConnectorTable& table,
                                    const std::vector<bool>& used, std::string_view header);
   [[nodiscard]] Status prepare_json(kernel::Engine& engine, const kernel::ConnectorTable& table,
                                     const std::vector<bool>& used);
   [[nodiscard]] Status prepare_rows(kernel::Engine& engine, const kernel::ConnectorTable& table);
   [[nodiscard]] Status parse_lines(Lines lines);
+  [[nodiscard]] Status parse_verbatim_lines(Lines lines);
   [[nodiscard]] Status parse_complete_lines(Lines lines);
   [[nodiscard]] Status push_changes(const Input& input);
   [[nodiscard]] Status push_texts(Lines texts, Origins origins, const Input& input);
@@ -116,7 +128,7 @@ class RowDecoder {
   // Handles an unparsable line: skips it if on_error = 'skip', and fails otherwise.
   [[nodiscard]] Status reject(const Input& input, size_t line, const Status& status);
 
-  bool is_csv_ = false;
+  Format format_ = Format::kJson;
   bool skips_errors_ = false;  // skip unparsable lines instead of failing
   size_t fields_ = 1;
   size_t watermark_column_ = 0;  // index of the watermark column

@@ -162,7 +162,8 @@ class GeneratorSource final : public Source {
     if (first >= rows_) {
       return false;
     }
-    const int64_t count = std::min(rows_ - first, block_size_ - done_[stripe] % block_size_);
+    const int64_t count = std::min({rows_ - first, block_size_ - done_[stripe] % block_size_,
+                                    static_cast<int64_t>(rows_max())});
     kernel::Batch numbers = numbers_.batch(first, static_cast<size_t>(count));
     done_[stripe] += count;
     generated_ += count;

@@ -58,9 +58,10 @@ std::string sql_identifier(std::string_view name) { return enclose(name, '"'); }
 std::string sql_literal(std::string_view text) { return enclose(text, '\''); }
 
 std::string escape_if_binary(std::string_view bytes) {
-  if (is_utf8(bytes)) {
-    return std::string(bytes);
-  }
+  return is_utf8(bytes) ? std::string(bytes) : escape_as_blob(bytes);
+}
+
+std::string escape_as_blob(std::string_view bytes) {
   constexpr std::string_view kDigits = "0123456789ABCDEF";
   std::string text;
   for (const unsigned char byte : bytes) {

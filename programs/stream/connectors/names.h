@@ -32,8 +32,9 @@ struct ColumnMatch {
 [[nodiscard]] std::string sql_identifier(std::string_view name);
 // Quotes a SQL string literal: 'a text'.
 [[nodiscard]] std::string sql_literal(std::string_view text);
-// Returns `bytes` unchanged if they are valid UTF-8. If not, escapes the whole string like a SQL
-// BLOB (\xFF), so that a cast to BLOB restores the bytes.
+// Escapes the bytes like a SQL BLOB (\xFF), so that a cast to BLOB restores them.
+[[nodiscard]] std::string escape_as_blob(std::string_view bytes);
+// Returns `bytes` unchanged if they are valid UTF-8, and otherwise escape_as_blob().
 [[nodiscard]] std::string escape_if_binary(std::string_view bytes);
 
 // Rewrites a DuckDB type name: each type that is a key of `replacements` is replaced by the mapped

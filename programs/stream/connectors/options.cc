@@ -9,6 +9,7 @@
 
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/table_query.h"
 
 namespace quorate::stream {
 namespace {
@@ -40,7 +41,7 @@ const std::vector<OptionSpec>& known_options() {
       {"format",
        kBoth,
        {"stdin", "stdout", "file", "queue", "kafka"},
-       {"json", "csv", "debezium", "parquet"}},
+       {"json", "csv", "debezium", "parquet", "text", "raw"}},
       {"changes", kSource, decoding_connectors, {"upsert"}},
       {"rotate", kSink, {"file"}},
       {"partition_by", kSink, {"file"}},
@@ -53,11 +54,13 @@ const std::vector<OptionSpec>& known_options() {
       {"timestamps", kSource, decoding_connectors, {"zoned", "text", "s", "ms", "us"}},
       {"brokers", kBoth, {"kafka"}},
       {"topic", kBoth, {"kafka"}},
-      {"start", kSource, {"kafka", "stream"}, {"earliest", "latest"}},
+      {"start", kSource, {"kafka", "stream"}},
       {"stop", kSource, {"kafka", "stream"}, {"never", "latest"}},
       {"idle", kSource, {"kafka"}, {}, true},
       {"settings", kBoth, {"kafka"}},
-      {"delivery", kSink, {"kafka"}, {"exactly_once", "at_least_once"}},
+      {"delivery", kSink, {"kafka"}, {"exactly_once", "exactly_once_eager", "at_least_once"}},
+      {"headers", kSink, {"kafka"}},
+      {"timestamp", kSink, {"kafka"}},
       {"if_unconfirmed", kSink, {"kafka", "queue"}, {"fail", "write", "skip"}},
       {"key", kSink, {"keys", "hash", "sorted_set", "kafka"}},
       {"value", kSink, {"keys", "kafka"}},
@@ -106,6 +109,15 @@ std::string find_conflict(const kernel::ConnectorTable& table) {
   if (table.options.contains("changes") && option(table, "format") == "debezium") {
     return "the option 'changes' cannot be combined with format = 'debezium'";
   }
+  if (connector == "stream" && !contains({"", "earliest", "latest"}, option(table, "start"))) {
+    return "the option start of a Redis stream can only be earliest or latest";
+  }
+  for (const std::string name : {"changes", "timestamps", "rotate"}) {
+    if (has_verbatim_format(table) && table.options.contains(name)) {
+      return "the option " + name + " cannot be combined with format = '" +
+             option(table, "format") + "'";
+    }
+  }
   if (connector == "sorted_set" && table.key.size() > 1 && !table.options.contains("member")) {
     return "the PRIMARY KEY has several columns, so the option 'member' is required";
   }
@@ -130,7 +142,7 @@ std::string find_mismatch(const kernel::ConnectorTable& table) {
     return "the table needs at least one column that is not computed";
   }
   if (format == "csv" && (connector == "kafka" || table.is_changelog)) {
-    return "Kafka topics and changelog tables must have the format json or debezium";
+    return "Kafka topics and changelog tables cannot have the format csv";
   }
   if (table.rotation_period == 0 &&
       (format == "parquet" || table.options.contains("partition_by"))) {
@@ -162,6 +174,26 @@ std::string find_mismatch(const kernel::ConnectorTable& table) {
     }
   }
   return partition_columns(table).status().message();
+}
+
+// The option `value` replaces the column of a sink, so such a sink may have any columns.
+Status check_verbatim_column(const kernel::ConnectorTable& table, bool is_sink) {
+  if (!has_verbatim_format(table) || (is_sink && table.options.contains("value"))) {
+    return Status::success();
+  }
+  const std::string type = option(table, "format") == "raw" ? "BLOB" : "VARCHAR";
+  const std::vector<kernel::ColumnSpec> columns = without_computed(table).columns;
+  if (columns.size() == 1 && columns.front().type == type) {
+    return Status::success();
+  }
+  std::string text = "table " + table.name + ": format = '" + option(table, "format") +
+                     "' needs exactly one column, of the type " + type;
+  if (!is_sink) {
+    text += ". Any others must be computed";
+  } else if (is_in_kafka(table)) {
+    text += ", or the option value";
+  }
+  return Status(Code::kInvalidArgument, text);
 }
 
 }  // namespace
@@ -250,7 +282,7 @@ Status check_use(const kernel::ConnectorTable& table, bool is_sink) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + " has the option rotate, so it is write-only");
   }
-  return Status::success();
+  return check_verbatim_column(table, is_sink);
 }
 
 std::string option(const kernel::ConnectorTable& table, std::string_view name) {

@@ -51,6 +51,12 @@ namespace quorate::stream {
   return option(table, "connector") == "kafka";
 }
 
+// Returns true if each line or message is the value of one column: as text, or as raw bytes.
+[[nodiscard]] inline bool has_verbatim_format(const kernel::ConnectorTable& table) {
+  const std::string format = option(table, "format");
+  return format == "text" || format == "raw";
+}
+
 [[nodiscard]] inline bool is_unbounded(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   return connector == "queue" ||

@@ -14,6 +14,7 @@
 #include <set>
 #include <thread>
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
@@ -216,20 +217,44 @@ std::string valid_json(const std::string& value, const std::string& condition) {
          ", chr(1) || chr(1), ''), chr(1), '\"') ELSE " + text + " END";
 }
 
+std::string line_query(const std::vector<kernel::ColumnSpec>& columns, LineFormat format) {
+  switch (format) {
+    case LineFormat::kJson: return "SELECT " + json_expression(columns) + " FROM edge";
+    case LineFormat::kCsv:
+    case LineFormat::kCsvWithHeader: return csv_query(columns);
+    case LineFormat::kVerbatim:
+    case LineFormat::kFramed: break;
+  }
+  ASSERT(columns.size() == 1, "check_use() and prepare_updates() refuse other columns");
+  return "SELECT coalesce(" + stream::sql_identifier(columns.front().name) +
+         ", error('NULL cannot be written as text or raw bytes')) FROM edge";
+}
+
 class LineSink final : public Sink {
  public:
-  LineSink(kernel::FilterProjectChain encoder, std::string header, OutputCallbacks output)
+  LineSink(kernel::FilterProjectChain encoder, LineFormat format, std::string header,
+           OutputCallbacks output)
       : encoder_(std::move(encoder)),
+        format_(format),
         output_(std::move(output)),
         text_(std::move(header)),
         position_(output_.begin.value_or(0)) {}
 
   Status push(size_t, Batch& batch) override {
     RETURN_IF_ERROR(encoder_.push(batch, [this](Batch& lines) {
-      lines.for_each_text(0, [this](std::string_view line) {
+      bool has_line_break = false;
+      lines.for_each_text(0, [&](std::string_view line) {
+        if (format_ == LineFormat::kFramed) {
+          return Writer(text_).bytes(line);
+        }
+        has_line_break |= format_ == LineFormat::kVerbatim && line.find('\n') != line.npos;
         text_ += line;
         text_ += '\n';
       });
+      if (has_line_break) {
+        return Status(Code::kInvalidArgument,
+                      "a value contains a line break, so it cannot be written as one line");
+      }
       return Status::success();
     }));
     if (text_.size() < kWriteBytes) {
@@ -275,6 +300,7 @@ class LineSink final : public Sink {
     Reader reader(sealed);
     const uint64_t position = reader.varint();
     const std::string_view text = reader.rest();
+    ASSERT(position <= position_ || output_.begin, "rows are sealed before they are committed");
     if (output_.put) {
       return output_.put(position, text);
     }
@@ -314,6 +340,7 @@ class LineSink final : public Sink {
   }
 
   const kernel::FilterProjectChain encoder_;
+  const LineFormat format_;
   const OutputCallbacks output_;
   std::string text_;
   bool is_buffering_ = false;
@@ -430,7 +457,8 @@ std::string value_expression(const kernel::ConnectorTable& table,
   columns.resize(columns.size() - (may_delete ? 1 : 0));
   std::string value = option(table, "value");
   if (value.empty()) {
-    value = json_expression(columns);
+    value = has_verbatim_format(table) ? stream::sql_identifier(columns.front().name)
+                                       : json_expression(columns);
   }
   if (may_delete) {
     return "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END";
@@ -438,16 +466,26 @@ std::string value_expression(const kernel::ConnectorTable& table,
   return value;
 }
 
+LineFormat line_format_of(const kernel::ConnectorTable& table, bool allows_header) {
+  if (has_verbatim_format(table)) {
+    return LineFormat::kVerbatim;
+  }
+  if (option(table, "format") != "csv") {
+    return LineFormat::kJson;
+  }
+  const bool has_header = allows_header && option(table, "header") != "false";
+  return has_header ? LineFormat::kCsvWithHeader : LineFormat::kCsv;
+}
+
 Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,
                                              const std::vector<kernel::ColumnSpec>& columns,
-                                             bool csv, bool header, OutputCallbacks output) {
+                                             LineFormat format, OutputCallbacks output) {
   const std::vector<kernel::ColumnSpec> unique_columns = with_unique_names(columns);
-  auto encoder = engine.compile(
-      unique_columns,
-      csv ? csv_query(unique_columns) : "SELECT " + json_expression(unique_columns) + " FROM edge");
+  auto encoder = engine.compile(unique_columns, line_query(unique_columns, format));
   RETURN_IF_ERROR(encoder);
   return std::unique_ptr<Sink>(std::make_unique<LineSink>(
-      std::move(*encoder), csv && header ? csv_header(unique_columns) : "", std::move(output)));
+      std::move(*encoder), format,
+      format == LineFormat::kCsvWithHeader ? csv_header(unique_columns) : "", std::move(output)));
 }
 
 Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
@@ -466,7 +504,7 @@ Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
           pairs + "]) AS words FROM edge)");
   RETURN_IF_ERROR(encoder);
   return std::unique_ptr<Sink>(
-      std::make_unique<LineSink>(std::move(*encoder), "", std::move(output)));
+      std::make_unique<LineSink>(std::move(*encoder), LineFormat::kJson, "", std::move(output)));
 }
 
 WriteTextCallback standard_output() {

@@ -18,7 +18,8 @@ namespace quorate::stream {
 // One execution of a job by one process. The processes of earlier attempts may still be
 // running.
 struct JobAttempt {
-  std::string name = {};  // unique for each attempt
+  std::string name = {};        // unique for each attempt
+  std::string submission = {};  // equal for all attempts of one submission of the job
 
   // Fails with kLeaseLost if another attempt has taken over the job.
   std::function<Status()> check_lease = {};
@@ -81,6 +82,8 @@ class Sink : public Operator {
 
   // Writes the buffered rows.
   [[nodiscard]] virtual Status flush() = 0;
+  // Returns true while rows that were passed to commit() are still being written in the background.
+  [[nodiscard]] virtual bool is_writing() const { return false; }
   // Called at the end of input. Returns when all rows are written.
   [[nodiscard]] virtual Status finish() { return flush(); }
 
@@ -158,13 +161,23 @@ struct SortedSetExpressions {
 // table writes to Redis sorted sets, the expression combines the Redis key and the member.
 [[nodiscard]] std::string key_expression(const kernel::ConnectorTable& table);
 // Returns a SQL expression for the value to store under a row's key: the table's option `value`, or
-// else the row as JSON. It yields NULL for a deleted row.
+// else the row in the table's format. It yields NULL for a deleted row.
 [[nodiscard]] std::string value_expression(const kernel::ConnectorTable& table,
                                            std::vector<kernel::ColumnSpec> columns);
 
-// Creates a sink that writes one line of JSON or CSV per row.
+enum class LineFormat : uint8_t {
+  kJson,
+  kCsv,
+  kCsvWithHeader,
+  kVerbatim,  // the value of the only column, which must not contain a line break
+  kFramed,    // the same with a length prefix instead of a line break, so it may contain any bytes
+};
+// Returns the format of a table in a file or on standard output.
+[[nodiscard]] LineFormat line_format_of(const kernel::ConnectorTable& table, bool allows_header);
+
+// Creates a sink that writes one line per row.
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_line_sink(
-    kernel::Engine& engine, const std::vector<kernel::ColumnSpec>& columns, bool csv, bool header,
+    kernel::Engine& engine, const std::vector<kernel::ColumnSpec>& columns, LineFormat format,
     OutputCallbacks output);
 
 // Creates a sink that writes each row as one line of JSON: [name, value, name, value, ...]. The

@@ -27,8 +27,9 @@ namespace quorate::stream {
 // Reads the lines of a file or of standard input, as many at a time as are available.
 class LineReader {
  public:
-  // Takes ownership of the descriptor. `name` is used in error messages.
-  LineReader(int descriptor, std::string name);
+  // Takes ownership of the descriptor. `name` is used in error messages. Unless `is_binary` is
+  // set, carriage returns at the ends of lines are removed, and so is a byte order mark.
+  LineReader(int descriptor, std::string name, bool is_binary);
   ~LineReader();
   LineReader(const LineReader&) = delete;
   LineReader& operator=(const LineReader&) = delete;
@@ -60,6 +61,7 @@ class LineReader {
 
   const int descriptor_;
   const std::string name_;
+  const bool is_binary_;
   const int64_t first_;  // the file offset at which reading began
   std::string buffer_;
   uint32_t checksum_ = 0;  // checksum of the bytes before the buffer
@@ -79,9 +81,10 @@ constexpr std::string_view kByteOrderMark = "\xef\xbb\xbf";  // Excel starts its
 
 }  // namespace
 
-LineReader::LineReader(int descriptor, std::string name)
+LineReader::LineReader(int descriptor, std::string name, bool is_binary)
     : descriptor_(descriptor),
       name_(std::move(name)),
+      is_binary_(is_binary),
       first_(::lseek(descriptor, 0, SEEK_CUR)),
       end_(first_) {}
 
@@ -186,10 +189,10 @@ void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
       end = text.size();  // the last line may lack its newline
     }
     std::string_view line = text.substr(begin_, end - begin_);
-    if (line.ends_with('\r')) {
+    if (!is_binary_ && line.ends_with('\r')) {
       line.remove_suffix(1);
     }
-    if (std::exchange(is_at_begin_, false) && line.starts_with(kByteOrderMark)) {
+    if (std::exchange(is_at_begin_, false) && !is_binary_ && line.starts_with(kByteOrderMark)) {
       line.remove_prefix(kByteOrderMark.size());
     }
     lines.push_back(line);
@@ -216,7 +219,7 @@ class LineSource final : public Source {
     if (!reader_->wait(kLineReadTimeout)) {
       return true;
     }
-    const auto lines = reader_->read(kernel::kBatchRowsMax);
+    const auto lines = reader_->read(rows_max());
     RETURN_IF_ERROR(lines);
     if (lines->empty()) {
       return false;
@@ -339,8 +342,9 @@ Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
     return Status(Code::kNotFound,
                   "table " + table.name + ": " + name + ": " + std::strerror(errno));
   }
-  return std::unique_ptr<Source>(std::make_unique<LineSource>(
-      std::make_unique<LineReader>(descriptor, std::move(name)), engine, table));
+  auto reader =
+      std::make_unique<LineReader>(descriptor, std::move(name), option(table, "format") == "raw");
+  return std::unique_ptr<Source>(std::make_unique<LineSource>(std::move(reader), engine, table));
 }
 
 }  // namespace quorate::stream

@@ -4,10 +4,13 @@
 
 #include <chrono>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/histogram.h"
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/engine/kernel/engine.h"
@@ -50,6 +53,15 @@ class Source {
   // the table, followed by the watermark of each row. Returns false at the end of input. A source
   // that can block must return periodically without rows, so that checkpoints continue.
   [[nodiscard]] virtual Result<bool> read(const kernel::BatchVisitor& visit) = 0;
+  // Limits the number of lines or messages of each later read().
+  void set_rows_max(size_t rows) {
+    ASSERT(rows > 0 && rows <= kernel::kBatchRowsMax);
+    rows_max_ = rows;
+  }
+  // Returns when the first message that was read since the last call had been sent, if it is known.
+  [[nodiscard]] std::optional<kernel::Time> take_send_time() {
+    return std::exchange(send_time_, std::nullopt);
+  }
   // True if read() would not wait.
   [[nodiscard]] virtual bool is_ready() const { return true; }
   // Returns true if the source may wait for input indefinitely.
@@ -65,6 +77,8 @@ class Source {
   [[nodiscard]] virtual std::chrono::seconds idle_timeout() const { return {}; }
   // Returns the number of rows that are available but not yet read, if that is known.
   [[nodiscard]] virtual uint64_t lag() const { return 0; }
+  // Called after a read() without rows. Returns true if that was not for lack of input.
+  [[nodiscard]] virtual bool is_blocked() const { return false; }
   // Returns the partitions that may be holding back the watermark. An unpartitioned source returns
   // none.
   [[nodiscard]] virtual std::vector<PartitionWatermark> partitions() const { return {}; }
@@ -85,9 +99,23 @@ class Source {
   // one position per reader thread, and resume() is called once for each position. The source
   // ignores the partitions that are not in its current share.
   [[nodiscard]] virtual Status resume(std::string_view position) = 0;
+  // Fails if the source has no position to start from. Called after all calls of resume().
+  [[nodiscard]] virtual Status check_start() const { return Status::success(); }
   // Notifies the source that the checkpoint with this position is complete. The job will never need
   // the rows before this position again.
   [[nodiscard]] virtual Status release(std::string_view) { return Status::success(); }
+
+ protected:
+  [[nodiscard]] size_t rows_max() const { return rows_max_; }
+  void record_send_time(std::optional<kernel::Time> time) {
+    if (!send_time_) {
+      send_time_ = time;
+    }
+  }
+
+ private:
+  size_t rows_max_ = kernel::kBatchRowsMax;
+  std::optional<kernel::Time> send_time_;
 };
 
 // Opens the source that the option `connector` names: standard input, a file or a generator.

@@ -202,6 +202,9 @@ Status check_expressions(kernel::Engine& engine, const kernel::ConnectorTable& t
       {"key", table.columns, "SELECT (" + option(table, "key") + ")::VARCHAR FROM edge"},
       {"member", table.columns, "SELECT (" + option(table, "member") + ")::VARCHAR FROM edge"},
       {"score", table.columns, "SELECT (" + option(table, "score") + ")::DOUBLE FROM edge"},
+      {"headers", table.columns, "SELECT map_entries(" + option(table, "headers") + ") FROM edge"},
+      {"timestamp", table.columns,
+       "SELECT (" + option(table, "timestamp") + ")::TIMESTAMP FROM edge"},
       {"value", table.columns, "SELECT (" + option(table, "value") + ")::VARCHAR FROM edge"}};
   for (const auto& [name, columns, query] : queries) {
     if (option(table, name).empty()) {

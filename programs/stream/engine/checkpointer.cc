@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/assert.h"
+
 namespace quorate::stream {
 
 Checkpointer::~Checkpointer() {
@@ -22,6 +24,8 @@ Result<std::optional<StoredCheckpoint>> Checkpointer::newest() {
 }
 
 void Checkpointer::begin(StoredCheckpoint checkpoint, Fill fill, Clock::time_point since) {
+  ASSERT(!writing_.valid(), "only one checkpoint is in flight");
+  ASSERT(checkpoint.name.number == number_ + 1, "checkpoints are numbered without gaps");
   checkpoint_ = std::move(checkpoint);
   number_ = checkpoint_.name.number;
   next_ = since + interval_;
@@ -31,7 +35,7 @@ void Checkpointer::begin(StoredCheckpoint checkpoint, Fill fill, Clock::time_poi
     // `fill` holds the operators' snapshots. Free their memory before the slow write begins.
     fill = nullptr;
     if (status.ok()) {
-      status = storage_->commit(checkpoint_);
+      status = step_.run([this] { return storage_->commit(checkpoint_); });
     }
     bytes_ = checkpoint_.bytes.size();
     written_at_ = Clock::now();

@@ -10,6 +10,7 @@
 #include <optional>
 
 #include "programs/stream/engine/checkpoint_storage.h"
+#include "programs/stream/engine/stall_detector.h"
 
 namespace quorate::stream {
 
@@ -29,8 +30,10 @@ class Checkpointer {
  public:
   using Clock = std::chrono::steady_clock;
 
-  Checkpointer(std::unique_ptr<CheckpointStorage> storage, std::chrono::milliseconds interval)
-      : storage_(std::move(storage)), interval_(interval) {}
+  // The writer thread records its work as `step`.
+  Checkpointer(std::unique_ptr<CheckpointStorage> storage, std::chrono::milliseconds interval,
+               Activity::Step step)
+      : storage_(std::move(storage)), interval_(interval), step_(step) {}
   ~Checkpointer();
 
   // Returns the newest complete checkpoint. New checkpoints continue its numbering.
@@ -68,6 +71,7 @@ class Checkpointer {
  private:
   const std::unique_ptr<CheckpointStorage> storage_;
   const std::chrono::milliseconds interval_;
+  const Activity::Step step_;
   uint64_t number_ = 0;  // number of the last checkpoint that was begun
   Clock::time_point next_ = Clock::now();
   StoredCheckpoint checkpoint_;  // the checkpoint being written; only the writer thread uses it

@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <cstdint>
-#include <filesystem>
 #include <functional>
 #include <numeric>
 #include <thread>
@@ -11,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/kafka/sink.h"
@@ -21,7 +21,6 @@
 #include "programs/stream/connectors/table_sink.h"
 #include "programs/stream/engine/hints.h"
 #include "programs/stream/engine/plan_windows.h"
-#include "programs/stream/engine/table_file.h"
 #include "programs/stream/engine/updates.h"
 
 namespace quorate::stream {
@@ -30,6 +29,8 @@ namespace {
 constexpr const char* kScriptChangedHint =
     "Undo the change, or start over: empty the sinks, and submit the script under a new name, "
     "without --from (for `run`, use a new folder of checkpoints)";
+
+constexpr const char* kAtLeastOnce = " at least once";
 
 using Kind = kernel::Statement::Kind;
 
@@ -51,55 +52,62 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<SqlScript>& scripts, Ou
                                        ClusterConnector* cluster,
                                        std::unique_ptr<kernel::Engine> engine,
                                        const ResourceLimits& resources) {
+  auto job = std::make_unique<Job>();
+  job->stalls_ = std::make_shared<StallDetector>();
+  job->output_ = output;
+  job->cluster_ = cluster;
+  job->resources_ = resources;
+  RETURN_IF_ERROR(job->load(scripts, std::move(engine)));
+  return job;
+}
+
+Status Job::load(const std::vector<SqlScript>& scripts, std::unique_ptr<kernel::Engine> engine) {
   if (engine == nullptr) {
     auto opened = kernel::Engine::open();
     RETURN_IF_ERROR(opened);
     engine = std::move(*opened);
   }
-  auto job = std::make_unique<Job>();
-  job->engine_ = std::move(engine);
-  job->resources_ = resources;
-  job->functions_ = std::make_unique<UdfEvaluator>(resources.python, cluster);
-  RETURN_IF_ERROR(job->engine_->connect(*job->functions_));
-  if (resources.memory_bytes > 0) {
-    RETURN_IF_ERROR(job->engine_->set_memory_limit(resources.memory_bytes));
+  engine_ = std::move(engine);
+  activity_ = &stalls_->add_activity();
+  functions_ = std::make_unique<UdfEvaluator>(resources_.python, cluster_, *activity_);
+  RETURN_IF_ERROR(engine_->connect(*functions_));
+  if (resources_.memory_bytes > 0) {
+    RETURN_IF_ERROR(engine_->set_memory_limit(resources_.memory_bytes));
   }
-  job->output_ = output;
-  job->cluster_ = cluster;
-  job->scripts_ = scripts;
-  if (output != OutputMode::kValidated) {
-    job->engine_->set_bounded_predicate(is_fully_available);
+  scripts_ = scripts;
+  if (output_ != OutputMode::kValidated) {
+    engine_->set_bounded_predicate(is_fully_available);
   }
   for (const SqlScript& script : scripts) {
-    auto statements = job->engine_->read(script.name, script.text);
+    auto statements = engine_->read(script.name, script.text);
     if (const std::string hint = syntax_hint(statements.status().message()); !hint.empty()) {
       return statements.status().with_message(statements.status().message() + "\n" + hint);
     }
     RETURN_IF_ERROR(statements);
     size_t position = 0;
     for (kernel::Statement& statement : *statements) {
-      Status status = job->check(statement);
+      Status status = check(statement);
       if (status.ok()) {
-        status = job->claim_files(statement);
+        status = claim_files(statement);
       }
       if (status.ok()) {
-        status = job->prepare(statement);
+        status = prepare(statement);
       }
       if (!status.ok()) {
         return status.with_message(
             kernel::format_script_error(status.message(), script.name, script.text, position));
       }
       if (statement.kind == Kind::kTable) {
-        job->tables_[statement.table.name] = statement.table;
+        tables_[statement.table.name] = statement.table;
       }
       position += statement.text.size();
-      job->statements_.push_back(std::move(statement));
+      statements_.push_back(std::move(statement));
     }
   }
-  if (!job->engine_->has_stopped_checking()) {
-    RETURN_IF_ERROR(job->check_unused_options());
+  if (!engine_->has_stopped_checking()) {
+    RETURN_IF_ERROR(check_unused_options());
   }
-  return job;
+  return Status::success();
 }
 
 Status Job::check_unused_options() const {
@@ -126,7 +134,7 @@ Status Job::check(const kernel::Statement& statement) const {
     return Status(Code::kInvalidArgument,
                   "a job in a cluster has no standard output: use INSERT INTO a table");
   }
-  if (const std::string reason = no_output_reason(statement);
+  if (const std::string reason = no_output_reason(statement, statements_);
       !reason.empty() && output_ == OutputMode::kRefused) {
     return Status(Code::kInvalidArgument, reason);
   }
@@ -145,47 +153,20 @@ Status Job::check(const kernel::Statement& statement) const {
   return check_file_location(statement.table);
 }
 
-// Fails if two tables use the same resource in conflicting ways. Standard input can be read only
-// once. A sink truncates its file, so no other table may read or write that file. Two readers of
-// one queue would each get only some of the messages.
 Status Job::claim_files(const kernel::Statement& query) {
+  const auto claim = [this](const std::string& name, bool is_written) {
+    const auto table = tables_.find(name);
+    if (table == tables_.end() || table->second.is_view) {
+      return Status::success();
+    }
+    return claims_.claim(table->second, is_written);
+  };
   if (query.kind != Kind::kQuery) {
     return Status::success();
   }
-  std::vector<FileUse> uses = {{query.target, true}};
+  RETURN_IF_ERROR(claim(query.target, true));
   for (const kernel::PlanNode& node : query.plan.nodes) {
-    if (node.kind == kernel::PlanNode::Kind::kSource) {
-      uses.push_back({node.table, false});
-    }
-  }
-  for (const FileUse& use : uses) {
-    const auto table = tables_.find(use.table);
-    if (table == tables_.end() || table->second.is_view) {
-      continue;
-    }
-    RETURN_IF_ERROR(check_use(table->second, use.is_written));
-    const bool reads_queue = !use.is_written && option(table->second, "connector") == "queue";
-    const std::string location =
-        reads_queue ? "the queue " + name_in_cluster(table->second) : location_of(table->second);
-    if (location.empty()) {
-      continue;
-    }
-    // Different paths may be hard links to the same file.
-    const auto same_file = std::ranges::find_if(file_uses_, [&location](const auto& entry) {
-      std::error_code ignored;
-      return std::filesystem::equivalent(entry.first, location, ignored);
-    });
-    const FileUse& first =
-        (same_file == file_uses_.end() ? file_uses_.emplace(location, use).first : same_file)
-            ->second;
-    const bool is_alone =
-        first.is_written || use.is_written || location == kStandardInput || reads_queue;
-    if (is_alone && first != use) {
-      return Status(Code::kInvalidArgument,
-                    "table " + use.table + (use.is_written ? " writes " : " reads ") + location +
-                        ", which table " + first.table + (first.is_written ? " writes" : " reads") +
-                        ". The two uses conflict");
-    }
+    RETURN_IF_ERROR(claim(node.table, false));
   }
   return Status::success();
 }
@@ -215,24 +196,24 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
     if (output_ == OutputMode::kTable) {
       return make_table_sink(*engine_, columns, standard_output());
     }
-    return make_line_sink(*engine_, columns, false, false, {standard_output()});
+    return make_line_sink(*engine_, columns, LineFormat::kJson, {standard_output()});
   }
   const kernel::ConnectorTable& table = tables_.at(query.target);
+  const auto attempt = cluster_ && !assignment_ ? cluster_->attempt() : std::nullopt;
   if (is_in_kafka(table)) {
-    return kafka::open_sink(*engine_, table, columns);
+    return kafka::open_sink(*engine_, table, columns,
+                            {attempt ? attempt->submission : "", assignment_.has_value()});
   }
   if (is_in_cluster(table)) {
     return cluster_->open_sink(*engine_, table, columns);
   }
-  const auto attempt = cluster_ && !assignment_ ? cluster_->attempt() : std::nullopt;
   if (table.rotation_period > 0) {
     return open_rotating_sink(*engine_, table, columns, attempt);
   }
   // A reader thread's sink only buffers rows for the main job, so it must not truncate the file.
   auto output = open_output(table, is_resumed || assignment_, attempt);
   RETURN_IF_ERROR(output);
-  return make_line_sink(*engine_, columns, option(table, "format") == "csv",
-                        option(table, "header") != "false" && !assignment_, std::move(*output));
+  return make_line_sink(*engine_, columns, line_format_of(table, !assignment_), std::move(*output));
 }
 
 // All queries into a table share one sink, because two sinks would overwrite each other.
@@ -249,6 +230,7 @@ Result<std::shared_ptr<Sink>> Job::sink_of(const kernel::Statement& query, bool 
   if (checkpointer_ || assignment_) {
     (*sink)->buffer_until_checkpoint();
   }
+  (*sink)->watch(activity_->add_step("the sink " + query.target));
   return std::shared_ptr<Sink>(std::move(*sink));
 }
 
@@ -271,7 +253,14 @@ Status Job::start(bool is_resumed) {
     RETURN_IF_ERROR(connect(statement, *graph));
     queries_.push_back({&statement, &statement.plan, std::move(*sink), std::move(graph)});
     step_metrics_.add(statement.plan, statement.target, functions_->step_names());
+    for (size_t node = 0; node < statement.plan.nodes.size(); ++node) {
+      const std::string& name = step_metrics_.name_of(queries_.size() - 1, node);
+      queries_.back().graph->watch(node, activity_->add_step("the step " + name));
+    }
+    holds_rows_ |=
+        !statement.plan.is_view && !kind_of_sink(queries_.back()).ends_with(kAtLeastOnce);
   }
+  idle_tables_ = IdleTables(statements_);
   if (reader_count_ > 1) {
     return Status::success();
   }
@@ -299,9 +288,22 @@ Status Job::open_dispatchers() {
       continue;
     }
     dispatcher.open(std::move(*source), table);
+    dispatcher.watch(name, *activity_, stalls_->add_activity());
+    if (functions_->concurrency() > 0) {
+      dispatcher.pace(0, {}, functions_->concurrency());
+    }
     if (checkpointer_ || assignment_) {
       // Fail early if the source cannot be replayed from a checkpoint.
       RETURN_IF_ERROR(with_table_name(name, dispatcher.save().status()));
+    }
+  }
+  return Status::success();
+}
+
+Status Job::check_source_starts() const {
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    if (dispatcher.has_source()) {
+      RETURN_IF_ERROR(with_table_name(name, dispatcher.source().check_start()));
     }
   }
   return Status::success();
@@ -370,6 +372,7 @@ Status Job::run() {
   if (checkpoint) {
     RETURN_IF_ERROR(restore(*checkpoint));
   }
+  RETURN_IF_ERROR(check_source_starts());
   for (const ActiveQuery& query : queries_) {
     RETURN_IF_ERROR(query.with_location(query.graph->begin()));
   }
@@ -387,7 +390,8 @@ Status Job::read_all() {
       RETURN_IF_ERROR(flush_deferred());
     }
     if (!is_done()) {
-      RETURN_IF_ERROR(next->read());
+      RETURN_IF_ERROR(read_batch(*next));
+      RETURN_IF_ERROR(advance_idle_tables());
     }
     RETURN_IF_ERROR(run_mini_batch(false));
     if (checkpointer_) {
@@ -396,6 +400,36 @@ Status Job::read_all() {
       RETURN_IF_ERROR(flush());
     }
   }
+}
+
+Status Job::read_batch(SourceDispatcher& dispatcher) {
+  const uint64_t rows_before = dispatcher.rows();
+  const auto python_before = functions_->per_row_time();
+  const Time read_at = clock_time();
+  RETURN_IF_ERROR(dispatcher.read());
+  const Time sent_at = dispatcher.source().take_send_time().value_or(read_at);
+  if (const uint64_t rows = dispatcher.rows() - rows_before; rows > 0) {
+    latency_.add({sent_at, rows});
+    if (functions_->concurrency() > 0) {
+      dispatcher.pace(rows, functions_->per_row_time() - python_before, functions_->concurrency());
+    }
+  }
+  return Status::success();
+}
+
+Status Job::advance_idle_tables() {
+  if (idle_tables_.empty()) {
+    return Status::success();
+  }
+  IdleTables::Watermarks watermarks;
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    watermarks[name] = dispatcher.input_watermark();
+  }
+  for (const auto& [name, time] :
+       idle_tables_.advance(watermarks, std::chrono::steady_clock::now())) {
+    RETURN_IF_ERROR(dispatchers_.at(name).advance(time));
+  }
+  return Status::success();
 }
 
 // Chooses the input table (feed) to read next. Among the feeds with rows available, the lowest
@@ -438,8 +472,9 @@ Status Job::finish() {
     RETURN_IF_ERROR(flush());
   }
   for (const ActiveQuery& query : queries_) {
-    RETURN_IF_ERROR(query.with_sink_name(query.sink->finish()));
+    RETURN_IF_ERROR(query.call_sink([&] { return query.sink->finish(); }));
   }
+  measure_latency();
   return Status::success();
 }
 
@@ -487,7 +522,7 @@ Status Job::flush() {
     if (!ended && query.sink->wants_preview()) {
       RETURN_IF_ERROR(preview(query));
     }
-    RETURN_IF_ERROR(query.with_sink_name(query.sink->flush()));
+    RETURN_IF_ERROR(query.call_sink([&] { return query.sink->flush(); }));
   }
   return Status::success();
 }
@@ -517,65 +552,14 @@ std::string Job::explain() const {
   return text;
 }
 
-std::vector<std::string> Job::streaming_problems() const {
-  std::vector<std::string> problems;
-  size_t number = 0;
-  for (const kernel::Statement& statement : statements_) {
-    if (statement.kind != Kind::kQuery) {
-      continue;
-    }
-    const std::string query = "query " + std::to_string(++number) + ": ";
-    for (const kernel::PlanNode& node : statement.plan.nodes) {
-      if (waits_for_end(node)) {
-        problems.push_back(query + "it emits rows only when the input ends: " +
-                           statement.plan.not_streamable_reason);
-        break;
-      }
-    }
-    for (const std::string& expression : statement.plan.nondeterministic) {
-      problems.push_back(query + "its results would differ after a restart, because of " +
-                         expression);
-    }
-  }
-  return problems;
-}
-
 std::vector<std::string> Job::no_output_warnings() const {
   std::vector<std::string> warnings;
   for (const kernel::Statement& statement : statements_) {
-    if (const std::string reason = no_output_reason(statement); !reason.empty()) {
+    if (const std::string reason = no_output_reason(statement, statements_); !reason.empty()) {
       warnings.push_back(statement.location + ": " + reason);
     }
   }
   return warnings;
-}
-
-// Returns true if the node reads an unbounded table, directly or through materialized views.
-bool Job::has_unbounded_input(const kernel::PlanNode& node) const {
-  for (const kernel::Statement& view : statements_) {
-    if (view.plan.is_view && view.target == node.table) {
-      return std::ranges::any_of(view.plan.nodes, [this](const auto& candidate) {
-        return has_unbounded_input(candidate);
-      });
-    }
-  }
-  return std::any_of(tables_.begin(), tables_.end(), [&node](const auto& table) {
-    return (node.table == table.first || node.table == kernel::late_table(table.first) ||
-            node.table == kernel::skipped_table(table.first)) &&
-           is_unbounded(table.second);
-  });
-}
-
-std::string Job::no_output_reason(const kernel::Statement& query) const {
-  const auto is_open = [this](const kernel::PlanNode& node) { return has_unbounded_input(node); };
-  for (const kernel::PlanNode& node : query.plan.nodes) {
-    const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
-    if (const auto* const source = waits ? find_upstream(query.plan, node, is_open) : nullptr) {
-      return "this query emits rows only when its input ends, and " + source->table +
-             " has no end: " + query.plan.not_streamable_reason;
-    }
-  }
-  return {};
 }
 
 DroppedRowCounts Job::dropped_rows() const {
@@ -714,7 +698,7 @@ std::string Job::kind_of_sink(const ActiveQuery& query) const {
   }
   const kernel::ConnectorTable& table = found->second;
   return option(table, "connector") + (table.rotation_period > 0 ? " rotating" : "") +
-         (option(table, "delivery") == "at_least_once" ? " at least once" : "");
+         (option(table, "delivery") == "at_least_once" ? kAtLeastOnce : "");
 }
 
 // Captures everything that belongs to the checkpoint. The returned function serializes the state
@@ -746,14 +730,16 @@ Result<Checkpointer::Fill> Job::save() {
     auto state = query.graph->snapshot(scope);
     RETURN_IF_ERROR(state);
     states.push_back(std::move(*state));
-    const auto rows = query.sink->seal();
+    const auto rows = query.sink->step().run([&] { return query.sink->seal(); });
     RETURN_IF_ERROR(rows);
-    RETURN_IF_ERROR(query.with_sink_name(query.sink->reserve(*rows)));
+    RETURN_IF_ERROR(query.call_sink([&] { return query.sink->reserve(*rows); }));
     writer.bytes(query.statement->target);
     writer.bytes(kind_of_sink(query));
     writer.bytes(query_signature(query));
     writer.bytes(*rows);
   }
+  ASSERT(checkpoint_header_ == nullptr, "the sinks have got the rows of the previous checkpoint");
+  latency_.on_barrier();
   checkpoint_header_ = std::make_shared<const std::string>(std::move(bytes));
   return Checkpointer::Fill([this, scope, states = std::move(states),
                              header = checkpoint_header_](StoredCheckpoint& checkpoint) {
@@ -851,8 +837,8 @@ Status Job::restore_queries(const StoredCheckpoint& checkpoint, const Checkpoint
       const auto if_unconfirmed =
           table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
       const auto age = clock_time() - static_cast<int64_t>(image.taken_at);
-      RETURN_IF_ERROR(
-          (*found)->with_sink_name(recommit(*(*found)->sink, query.rows, age, if_unconfirmed)));
+      RETURN_IF_ERROR((*found)->call_sink(
+          [&] { return recommit(*(*found)->sink, query.rows, age, if_unconfirmed); }));
     }
   }
   RETURN_IF_ERROR(check_new_queries(restored));
@@ -965,11 +951,14 @@ Status Job::commit_checkpoint() {
   if (has_table_versions()) {
     RETURN_IF_ERROR(cluster_->publish_table_versions());
   }
-  const auto image = CheckpointImage::read(*checkpoint_header_);
-  RETURN_IF_ERROR(image);
+  const auto header = std::exchange(checkpoint_header_, nullptr);
+  ASSERT(header != nullptr, "a checkpoint is committed once");
+  const auto image = CheckpointImage::read(*header);
+  ASSERT(image.ok() && image->queries.size() == queries_.size());
+  latency_.on_commit();
   for (size_t i = 0; i < queries_.size(); ++i) {
     const ActiveQuery& query = queries_[i];
-    RETURN_IF_ERROR(query.with_sink_name(query.sink->commit(image->queries[i].rows)));
+    RETURN_IF_ERROR(query.call_sink([&] { return query.sink->commit(image->queries[i].rows); }));
   }
   for (const CheckpointImage::SavedSource& source : image->sources) {
     RETURN_IF_ERROR(dispatchers_.at(std::string(source.table)).release(source.state));
@@ -1044,6 +1033,7 @@ Status Job::maybe_checkpoint(bool is_last) {
     RETURN_IF_ERROR(commit_checkpoint());
   }
   meter_.add_blocked(Checkpointer::Clock::now() - begin);
+  measure_latency();
   if (!is_last && !is_full && !checkpointer_->is_due(buffered > 0)) {
     return Status::success();
   }
@@ -1091,36 +1081,6 @@ constexpr auto kCollectInterval = std::chrono::milliseconds(20);
 // collected, for example because the job is blocked by a sink.
 constexpr uint64_t kRowsAheadMax = 1'000'000;
 
-// Returns the lowest watermark of all readers. Idle readers are ignored. If all are idle, the
-// highest watermark is returned. When such a pause ends, the other readers are about to get rows
-// too, so they count for another idle timeout. `idle_ended_at` keeps that time between calls.
-Time combined_watermark(const std::vector<ReaderOutput>& outputs, const std::string& table,
-                        std::chrono::steady_clock::time_point& idle_ended_at) {
-  const auto now = std::chrono::steady_clock::now();
-  idle_ended_at = std::min(idle_ended_at, now);
-  bool are_all_idle = true;
-  Time slowest = kernel::kEndOfTime;
-  Time latest = kernel::kBeginOfTime;
-  bool has_ended = true;
-  for (const ReaderOutput& output : outputs) {
-    const auto found = output.tables.find(table);
-    if (found == output.tables.end() || found->second.watermark == kernel::kEndOfTime) {
-      continue;
-    }
-    has_ended = false;
-    latest = std::max(latest, found->second.watermark);
-    are_all_idle = are_all_idle && found->second.is_idle;
-    if (!found->second.is_idle || now - idle_ended_at < found->second.idle_timeout) {
-      slowest = std::min(slowest, found->second.watermark);
-    }
-  }
-  if (are_all_idle && !has_ended) {
-    idle_ended_at = std::chrono::steady_clock::time_point::max();
-    return latest;
-  }
-  return slowest;
-}
-
 }  // namespace
 
 // Job::ReaderThreadJob: each reader thread runs its own copy of the job, on its share of the input.
@@ -1129,13 +1089,16 @@ class Job::ReaderThreadJob final : public ReaderTask {
  public:
   static Result<std::unique_ptr<ReaderTask>> make(const Job& main_job,
                                                   const ReaderAssignment& assignment) {
-    auto job = Job::make(main_job.scripts_, main_job.output_, main_job.cluster_, nullptr,
-                         main_job.resources_);
-    RETURN_IF_ERROR(job);
-    (*job)->assignment_ = assignment;
-    (*job)->functions_->share_failure_counts(*main_job.functions_);
-    RETURN_IF_ERROR((*job)->start(true));
-    for (auto& [name, dispatcher] : (*job)->dispatchers_) {
+    auto job = std::make_unique<Job>();
+    job->stalls_ = main_job.stalls_;
+    job->output_ = main_job.output_;
+    job->cluster_ = main_job.cluster_;
+    job->resources_ = main_job.resources_;
+    RETURN_IF_ERROR(job->load(main_job.scripts_, nullptr));
+    job->assignment_ = assignment;
+    job->functions_->share_failure_counts(*main_job.functions_);
+    RETURN_IF_ERROR(job->start(true));
+    for (auto& [name, dispatcher] : job->dispatchers_) {
       const SourceDispatcher& main_dispatcher = main_job.dispatchers_.at(name);
       dispatcher.use_external_watermark();
       for (const std::string& position : main_dispatcher.positions()) {
@@ -1145,12 +1108,13 @@ class Job::ReaderThreadJob final : public ReaderTask {
       }
       RETURN_IF_ERROR(advance_watermark(dispatcher, main_dispatcher.watermark()));
     }
+    RETURN_IF_ERROR(job->check_source_starts());
     const size_t buffered_max =
         main_job.checkpointer_
             ? main_job.checkpointer_->store().buffered_bytes_max() / assignment.count
             : SIZE_MAX;
     return std::unique_ptr<ReaderTask>(
-        std::make_unique<ReaderThreadJob>(std::move(*job), buffered_max));
+        std::make_unique<ReaderThreadJob>(std::move(job), buffered_max));
   }
 
   ReaderThreadJob(std::unique_ptr<Job> job, size_t buffered_max)
@@ -1162,7 +1126,7 @@ class Job::ReaderThreadJob final : public ReaderTask {
         job_->buffered_bytes() > buffered_bytes_max_) {
       return false;
     }
-    RETURN_IF_ERROR(next->read());
+    RETURN_IF_ERROR(job_->read_batch(*next));
     return true;
   }
 
@@ -1175,9 +1139,7 @@ class Job::ReaderThreadJob final : public ReaderTask {
         RETURN_IF_ERROR(position);
         const uint64_t before = std::exchange(rows_[name], dispatcher.rows());
         output.tables[name] = {.position = *position,
-                               .watermark = dispatcher.read_watermark(),
-                               .is_idle = dispatcher.source().is_idle(),
-                               .idle_timeout = dispatcher.source().idle_timeout(),
+                               .watermark = dispatcher.input_watermark(),
                                .rows = dispatcher.rows() - before,
                                .skipped = dispatcher.skipped(),
                                .lag = dispatcher.lag(),
@@ -1187,11 +1149,12 @@ class Job::ReaderThreadJob final : public ReaderTask {
     for (const ActiveQuery& query : job_->queries_) {
       auto state = query.graph->save_and_clear();
       RETURN_IF_ERROR(state);
-      auto rows = query.sink->seal();
+      auto rows = query.sink->step().run([&] { return query.sink->seal(); });
       RETURN_IF_ERROR(rows);
       output.queries.emplace_back(std::move(*state), std::move(*rows));
     }
     output.stats = job_->take_stats();
+    output.latency_samples = job_->latency_.take_samples();
     RETURN_IF_ERROR(apply_request(request));
     return output;
   }
@@ -1245,7 +1208,14 @@ Status Job::read_in_parallel() {
     RETURN_IF_ERROR(merge_reader_outputs(*outputs));
     RETURN_IF_ERROR(advance_watermarks(*outputs, request));
     if (has_ended() || is_done()) {
-      return finish();
+      RETURN_IF_ERROR(finish());
+      // The sources release the last checkpoint. The result is complete, whatever they read next.
+      for (auto& [name, dispatcher] : dispatchers_) {
+        std::ranges::move(dispatcher.take_released(),
+                          std::back_inserter(request.released_positions.at(name)));
+      }
+      (void)(*pool)->collect(request);
+      return Status::success();
     }
     RETURN_IF_ERROR(catch_up(nullptr));
     RETURN_IF_ERROR(flush_deferred());
@@ -1263,6 +1233,9 @@ Status Job::merge_reader_outputs(const std::vector<ReaderOutput>& outputs) {
   for (size_t reader = 0; reader < outputs.size(); ++reader) {
     const ReaderOutput& output = outputs[reader];
     step_metrics_.record_stats(reader, output.stats);
+    for (const LatencySample& sample : output.latency_samples) {
+      latency_.add(sample);
+    }
     for (const auto& [name, table] : output.tables) {
       SourceDispatcher::Progress& total = progress[name];
       total.positions.push_back(table.position);
@@ -1275,7 +1248,8 @@ Status Job::merge_reader_outputs(const std::vector<ReaderOutput>& outputs) {
     for (size_t i = 0; i < queries_.size(); ++i) {
       RETURN_IF_ERROR(
           queries_[i].with_location(queries_[i].graph->restore({output.queries[i].first})));
-      RETURN_IF_ERROR(queries_[i].sink->append_sealed(output.queries[i].second));
+      RETURN_IF_ERROR(queries_[i].call_sink(
+          [&] { return queries_[i].sink->append_sealed(output.queries[i].second); }));
     }
   }
   for (auto& [name, dispatcher] : dispatchers_) {
@@ -1289,19 +1263,30 @@ Status Job::merge_reader_outputs(const std::vector<ReaderOutput>& outputs) {
 // last sent to the readers in `request`. Then `request` is updated with the watermarks to send
 // next.
 Status Job::advance_watermarks(const std::vector<ReaderOutput>& outputs, CollectRequest& request) {
+  const auto now = std::chrono::steady_clock::now();
+  IdleTables::Watermarks watermarks;
   for (auto& [name, dispatcher] : dispatchers_) {
-    const Time watermark = combined_watermark(outputs, name, idle_ended_at_[name]);
+    std::vector<InputWatermark> readers;
+    for (const ReaderOutput& output : outputs) {
+      if (const auto found = output.tables.find(name); found != output.tables.end()) {
+        readers.push_back(found->second.watermark);
+      }
+    }
+    InputWatermark& watermark = watermarks[name] = reader_watermarks_[name].combine(readers, now);
     Time& requested_time = request.watermarks.at(name);
-    if (watermark == kernel::kEndOfTime) {
+    if (watermark.time == kernel::kEndOfTime) {
       RETURN_IF_ERROR(dispatcher.advance(kernel::kEndOfTime));
     } else {
       RETURN_IF_ERROR(dispatcher.advance(requested_time));
-      requested_time = std::max(requested_time, watermark);
+      requested_time = watermark.time = std::max(requested_time, watermark.time);
     }
     // Tell the readers which input will never be replayed, so that they can release it. In a job
     // without checkpoints, this is all input that the main job has collected so far.
     request.released_positions.at(name) =
         checkpointer_ ? dispatcher.take_released() : dispatcher.positions();
+  }
+  for (const auto& [name, time] : idle_tables_.advance(watermarks, now)) {
+    request.watermarks.at(name) = time;
   }
   return Status::success();
 }
@@ -1437,6 +1422,16 @@ namespace {
 constexpr size_t kPartitionsShown = 50;
 
 }  // namespace
+
+void Job::measure_latency() {
+  if (!holds_rows_) {
+    latency_.on_barrier();
+    latency_.on_commit();
+  }
+  if (std::ranges::none_of(queries_, [](const auto& query) { return query.sink->is_writing(); })) {
+    latency_.on_written(clock_time());
+  }
+}
 
 LoadMetrics Job::load_metrics() {
   LoadMetrics load = meter_.measure(reader_count_);

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <chrono>
+#include <functional>
 #include <future>
 #include <map>
 #include <memory>
@@ -20,6 +21,7 @@
 #include "programs/stream/engine/checkpointer.h"
 #include "programs/stream/engine/operators/graph.h"
 #include "programs/stream/engine/reader_pool.h"
+#include "programs/stream/engine/resource_claims.h"
 #include "programs/stream/engine/source_dispatcher.h"
 #include "programs/stream/engine/step_metrics.h"
 #include "programs/stream/engine/udf_evaluator.h"
@@ -61,7 +63,8 @@ class Job {
   // Call it before run().
   void enable_checkpoints(std::unique_ptr<CheckpointStorage> checkpoints,
                           std::chrono::milliseconds interval) {
-    checkpointer_.emplace(std::move(checkpoints), interval);
+    checkpointer_.emplace(std::move(checkpoints), interval,
+                          stalls_->add_activity().add_step("the storage of its checkpoints"));
   }
   // Runs until all sources have ended.
   [[nodiscard]] Status run();
@@ -71,9 +74,6 @@ class Job {
                                     const std::string& directory);
   // Describes the operators of each query.
   [[nodiscard]] std::string explain() const;
-  // Returns one line for each reason why a query cannot run indefinitely or resume from a
-  // checkpoint.
-  [[nodiscard]] std::vector<std::string> streaming_problems() const;
   // Returns one line for each query that waits for the end of an unbounded source, and will
   // therefore never emit a row.
   [[nodiscard]] std::vector<std::string> no_output_warnings() const;
@@ -92,18 +92,25 @@ class Job {
     }
     return checkpointer_->costs();
   }
+  // The next two functions may be called on any thread while the job runs.
+  // Returns the step that the job waits for if it makes no progress, and otherwise "".
+  [[nodiscard]] std::string stalled_step() const {
+    return stalls_->stalled_step(Activity::Clock::now());
+  }
+  // The latency is measured only if checkpoints are enabled.
+  [[nodiscard]] LatencyPercentiles latency() const { return latency_.percentiles(); }
 
  private:
   class ReaderThreadJob;  // the copy of this job that a reader thread runs
   struct ActiveQuery {
-    // These two functions add context to an error. with_location() prefixes it with the query's
-    // position in the script, and with_sink_name() with the name of the table that the query
-    // writes.
+    // Prefixes an error with the query's position in the script.
     [[nodiscard]] Status with_location(const Status& status) const {
       return kernel::error_at(statement->location, status);
     }
-    [[nodiscard]] Status with_sink_name(const Status& status) const {
-      return with_table_name(statement->target, status);
+    // Runs `call`, which uses the sink and may block. Prefixes its error with the name of the
+    // table.
+    [[nodiscard]] Status call_sink(const std::function<Status()>& call) const {
+      return with_table_name(statement->target, sink->step().run(call));
     }
 
     const kernel::Statement* statement = nullptr;
@@ -112,14 +119,9 @@ class Job {
     std::unique_ptr<OperatorGraph> graph;
   };
 
-  struct FileUse {  // a table's use of a file or of standard input
-    std::string table;
-    bool is_written = false;
-    bool operator==(const FileUse&) const = default;
-  };
+  [[nodiscard]] Status load(const std::vector<SqlScript>& scripts,
+                            std::unique_ptr<kernel::Engine> engine);
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
-  // Explains why the query will never emit a row. Returns "" if it can emit rows.
-  [[nodiscard]] std::string no_output_reason(const kernel::Statement& query) const;
   [[nodiscard]] Status check_file_location(const kernel::ConnectorTable& table) const;
   [[nodiscard]] Status claim_files(const kernel::Statement& query);
   // Fails if an option of a table has no effect, because no query reads or writes that table.
@@ -128,11 +130,13 @@ class Job {
   [[nodiscard]] const ActiveQuery* running_view(const std::string& name) const;
   // Returns the windows of the query, and of the queries that read its materialized view.
   [[nodiscard]] std::vector<kernel::WindowSpec> windows_of(const kernel::Statement& query) const;
-  [[nodiscard]] bool has_unbounded_input(const kernel::PlanNode& node) const;
   [[nodiscard]] Status start(bool is_resumed);
   [[nodiscard]] Status connect(const kernel::Statement& query, const OperatorGraph& graph);
   [[nodiscard]] Status open_dispatchers();
+  [[nodiscard]] Status check_source_starts() const;
   [[nodiscard]] Status read_all();
+  [[nodiscard]] Status read_batch(SourceDispatcher& dispatcher);
+  [[nodiscard]] Status advance_idle_tables();
   [[nodiscard]] Result<std::unique_ptr<Sink>> make_sink(const kernel::Statement& query,
                                                         bool is_resumed);
   [[nodiscard]] Result<std::shared_ptr<Sink>> sink_of(const kernel::Statement& query,
@@ -205,26 +209,30 @@ class Job {
       std::string_view target, std::string_view signature,
       const std::vector<const ActiveQuery*>& restored) const;
 
-  // The next three functions compute the load metrics that are attached to checkpoints.
+  // The remaining functions compute metrics.
+  void measure_latency();
   [[nodiscard]] LoadMetrics load_metrics();
   // Returns, for each step of the job (see step_metrics.h), how many rows this thread has processed
   // since the last call and how long that took.
   [[nodiscard]] std::vector<OperatorStats> take_stats();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
+  // The jobs of the reader threads share the detector of the main job.
+  std::shared_ptr<StallDetector> stalls_;
+  Activity* activity_ = nullptr;  // of the thread that runs this job
   ResourceLimits resources_;
   std::unique_ptr<UdfEvaluator> functions_;  // declared before engine_, which uses it
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<SqlScript> scripts_;
   std::vector<kernel::Statement> statements_;
   std::map<std::string, kernel::ConnectorTable> tables_;
-  std::map<std::string, FileUse> file_uses_;  // the first use of each file, by path
+  ResourceClaims claims_;
   OutputMode output_ = OutputMode::kLines;
   ClusterConnector* cluster_ = nullptr;
   std::vector<ActiveQuery> queries_;
-  std::map<std::string, SourceDispatcher> dispatchers_;  // by table
-  // For each table, when rows last arrived after all of its reader threads had been idle.
-  std::map<std::string, std::chrono::steady_clock::time_point> idle_ended_at_;
+  std::map<std::string, SourceDispatcher> dispatchers_;         // by table
+  std::map<std::string, WatermarkCombiner> reader_watermarks_;  // by table
+  IdleTables idle_tables_;
   CheckpointChain chain_;  // owned by the writer thread while a checkpoint is in flight
   // The part of the newest checkpoint that precedes the operator state: the source positions and
   // the rows for the sinks. commit_checkpoint() needs it once the checkpoint is complete.
@@ -241,6 +249,8 @@ class Job {
   std::map<std::string, uint64_t>
       rows_saved_;  // SourceDispatcher::rows() at the last checkpoint, by table
   LoadMeter meter_;
+  LatencyMeter latency_;
+  bool holds_rows_ = false;  // a sink writes its rows only when their checkpoint is complete
   StepMetrics step_metrics_;
   uint64_t read_sequence_ = 0;  // sequence number for SourceDispatcher::last_read_sequence()
   size_t reader_count_ = 1;

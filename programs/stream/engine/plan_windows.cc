@@ -1,7 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/engine/plan_windows.h"
 
+#include <algorithm>
+
+#include "programs/stream/connectors/options.h"
+
 namespace quorate::stream {
+namespace {
+
+// Returns true if the node reads an unbounded table, directly or through materialized views.
+bool has_unbounded_input(const kernel::PlanNode& node,
+                         const std::vector<kernel::Statement>& statements) {
+  return std::ranges::any_of(statements, [&](const kernel::Statement& statement) {
+    if (statement.plan.is_view && statement.target == node.table) {
+      return std::ranges::any_of(statement.plan.nodes, [&](const kernel::PlanNode& input) {
+        return has_unbounded_input(input, statements);
+      });
+    }
+    const std::string& name = statement.table.name;
+    return is_unbounded(statement.table) &&
+           (node.table == name || node.table == kernel::late_table(name) ||
+            node.table == kernel::skipped_table(name));
+  });
+}
+
+}  // namespace
 
 std::string describe_emit_condition(const kernel::PlanNode& node) {
   const bool buffers_rows = node.kind == kernel::PlanNode::Kind::kAggregate ||
@@ -60,7 +83,8 @@ std::string describe_query(const kernel::Statement& query) {
     std::string wait_description;
     if (node.is_updating) {
       wait_description = "emits updates and deletions";
-    } else if (node.kind == kernel::PlanNode::Kind::kOver || node.buffers_left) {
+    } else if (node.kind == kernel::PlanNode::Kind::kOver ||
+               node.kind == kernel::PlanNode::Kind::kKeyedFunction || node.buffers_left) {
       wait_description = "when the watermark passes a row's event time";
     } else {
       wait_description = describe_emit_condition(node);
@@ -68,6 +92,44 @@ std::string describe_query(const kernel::Statement& query) {
     text += wait_description.empty() ? "\n" : "  (" + wait_description + ")\n";
   }
   return text;
+}
+
+std::vector<std::string> streaming_problems(const std::vector<kernel::Statement>& statements) {
+  std::vector<std::string> problems;
+  size_t number = 0;
+  for (const kernel::Statement& statement : statements) {
+    if (statement.kind != kernel::Statement::Kind::kQuery) {
+      continue;
+    }
+    const std::string query = "query " + std::to_string(++number) + ": ";
+    for (const kernel::PlanNode& node : statement.plan.nodes) {
+      if (waits_for_end(node)) {
+        problems.push_back(query + "it emits rows only when the input ends: " +
+                           statement.plan.not_streamable_reason);
+        break;
+      }
+    }
+    for (const std::string& expression : statement.plan.nondeterministic) {
+      problems.push_back(query + "its results would differ after a restart, because of " +
+                         expression);
+    }
+  }
+  return problems;
+}
+
+std::string no_output_reason(const kernel::Statement& query,
+                             const std::vector<kernel::Statement>& statements) {
+  const auto is_open = [&statements](const kernel::PlanNode& node) {
+    return has_unbounded_input(node, statements);
+  };
+  for (const kernel::PlanNode& node : query.plan.nodes) {
+    const bool waits = query.kind == kernel::Statement::Kind::kQuery && waits_for_end(node);
+    if (const auto* const source = waits ? find_upstream(query.plan, node, is_open) : nullptr) {
+      return "this query emits rows only when its input ends, and " + source->table +
+             " has no end: " + query.plan.not_streamable_reason;
+    }
+  }
+  return {};
 }
 
 }  // namespace quorate::stream

@@ -35,4 +35,11 @@ inline constexpr const char* kEndOfInputText = "when the input ends";
 // aggregation's window is returned for that node.
 [[nodiscard]] std::vector<kernel::WindowSpec> timed_windows(const kernel::Plan& plan);
 
+// Returns one line for each reason why a query cannot run indefinitely or resume from a checkpoint.
+[[nodiscard]] std::vector<std::string> streaming_problems(
+    const std::vector<kernel::Statement>& statements);
+// Explains why the query, which follows `statements`, will never emit a row. Returns "" if it can.
+[[nodiscard]] std::string no_output_reason(const kernel::Statement& query,
+                                           const std::vector<kernel::Statement>& statements);
+
 }  // namespace quorate::stream

@@ -16,7 +16,6 @@
 // part reads afterwards is late.
 #pragma once
 
-#include <chrono>
 #include <condition_variable>
 #include <cstddef>
 #include <functional>
@@ -30,6 +29,8 @@
 #include <vector>
 
 #include "programs/stream/connectors/source.h"
+#include "programs/stream/engine/idleness.h"
+#include "programs/stream/engine/latency_meter.h"
 #include "programs/stream/engine/operators/operator.h"
 
 namespace quorate::stream {
@@ -46,9 +47,7 @@ struct CollectRequest {
 struct ReaderOutput {
   struct TableProgress {
     std::string position;
-    kernel::Time watermark = kernel::kBeginOfTime;
-    bool is_idle = false;
-    std::chrono::seconds idle_timeout = {};
+    InputWatermark watermark;
     uint64_t rows = 0;
     uint64_t skipped = 0;
     uint64_t lag = 0;
@@ -59,6 +58,7 @@ struct ReaderOutput {
   std::vector<std::pair<std::string, std::string>> queries;
   // The rows processed and the time spent in each step of the job (see step_metrics.h).
   std::vector<OperatorStats> stats;
+  std::vector<LatencySample> latency_samples;
 };
 
 class ReaderTask {

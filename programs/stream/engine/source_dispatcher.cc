@@ -5,6 +5,7 @@
 #include <numeric>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/options.h"
@@ -12,6 +13,10 @@
 
 namespace quorate::stream {
 namespace {
+
+constexpr std::chrono::milliseconds kPacedBatchTime(500);
+// A read has at most this many times the rows of the previous one, which may have been lucky.
+constexpr size_t kBatchGrowthMax = 4;
 
 Status push_slice(Batch& rows, size_t begin, size_t end,
                   const std::function<Status(Batch&)>& push) {
@@ -41,6 +46,11 @@ void SourceDispatcher::add(Operator& target, const std::vector<kernel::WindowSpe
   }
 }
 
+void SourceDispatcher::watch(const std::string& table, Activity& thread, Activity& input) {
+  read_step_ = thread.add_step("the source " + table);
+  input_step_ = input.add_step("the source " + table);
+}
+
 void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table) {
   source_ = std::move(source);
   table_ = table.name;
@@ -60,21 +70,24 @@ void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::Connec
 }
 
 Status SourceDispatcher::read() {
+  ASSERT(!has_ended());
   using Clock = std::chrono::steady_clock;
+  const uint64_t lines_before = rows_ + skipped();
   const bool will_block = !source_->is_ready();
   const Clock::time_point begin = Clock::now();
   Clock::duration delivery_time = {};
   // True if a query failed rather than the source. Such an error already names its place in the
   // script, so it gets no table name as a prefix.
   bool is_of_query = false;
-  const auto has_more = source_->read([&](Batch& rows) {
+  const auto visit = [&](Batch& rows) {
     rows_ += rows.rows();
     const Clock::time_point started_at = Clock::now();
     Status status = receive(rows);
     delivery_time += Clock::now() - started_at;
     is_of_query = !status.ok();
     return status;
-  });
+  };
+  const auto has_more = read_step_.run([&] { return source_->read(visit); });
   if (is_of_query) {
     RETURN_IF_ERROR(has_more.status());
   } else {
@@ -83,6 +96,7 @@ Status SourceDispatcher::read() {
   if (!will_block) {
     read_time_ += Clock::now() - begin - delivery_time;
   }
+  track_blocked_input(!*has_more || rows_ + skipped() > lines_before);
   RETURN_IF_ERROR(push_skipped());
   // Advance the watermark even if no rows have arrived. At the end of input, it becomes kEndOfTime.
   // Until then, it follows the clock if the table uses arrival time, and otherwise the source's
@@ -103,6 +117,31 @@ Status SourceDispatcher::read() {
     return Status::success();
   }
   return advance(limit);
+}
+
+// The wait is published only once it has lasted long enough. The job may stop reading this source
+// for a while in favour of others, and that must not turn a short wait into a stall.
+void SourceDispatcher::track_blocked_input(bool has_progress) {
+  if (has_progress || !source_->is_blocked()) {
+    blocked_since_.reset();
+    input_step_.end_wait();
+    return;
+  }
+  const Activity::Clock::time_point now = Activity::Clock::now();
+  blocked_since_ = blocked_since_.value_or(now);
+  if (now - *blocked_since_ >= StallDetector::kTimeout) {
+    input_step_.begin_wait(*blocked_since_);
+  }
+}
+
+void SourceDispatcher::pace(uint64_t rows, std::chrono::nanoseconds time, size_t concurrency) {
+  size_t fitting = kernel::kBatchRowsMax;
+  if (time.count() > 0) {
+    fitting = static_cast<size_t>(static_cast<int64_t>(rows) * kPacedBatchTime / time);
+  }
+  rows_per_read_ = std::clamp(std::min(fitting, kBatchGrowthMax * rows_per_read_), concurrency,
+                              kernel::kBatchRowsMax);
+  source_->set_rows_max(rows_per_read_);
 }
 
 Time SourceDispatcher::arrival_time() const {
@@ -239,6 +278,7 @@ Status SourceDispatcher::for_each_position(
 }
 
 Status SourceDispatcher::restore(std::string_view bytes) {
+  ASSERT(rows_ == 0 && positions_.empty(), "a table is restored once, before its first read");
   Reader reader(bytes);
   time_ = read_watermark_ = static_cast<Time>(reader.u64());
   rows_ = reader.varint();
@@ -281,6 +321,7 @@ std::vector<PartitionWatermark> SourceDispatcher::partitions() const {
 }
 
 Status SourceDispatcher::advance(Time time) {
+  ASSERT(time >= time_, "a watermark never goes back");
   time_ = time;
   read_watermark_ = std::max(read_watermark_, time);
   for (const auto* targets : {&targets_, &late_targets_, &skipped_targets_}) {

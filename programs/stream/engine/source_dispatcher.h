@@ -10,12 +10,14 @@
 #include <chrono>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
 #include "programs/stream/connectors/source.h"
+#include "programs/stream/engine/idleness.h"
 #include "programs/stream/engine/operators/operator.h"
 
 namespace quorate::stream {
@@ -36,6 +38,9 @@ class SourceDispatcher {
   void add_skipped_target(Operator& target, const std::string& location) {
     skipped_targets_.push_back({&target, location});
   }
+  // The dispatcher records its reads in `thread`, and in `input` that they return nothing although
+  // there is unread input. Both must outlive it.
+  void watch(const std::string& table, Activity& thread, Activity& input);
   void open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table);
   // Stops read() from passing watermarks to the operators; only advance() does so afterwards.
   // Reader threads use this, because the main job decides their watermark. Call it before read().
@@ -43,6 +48,10 @@ class SourceDispatcher {
 
   // Reads one batch and lets it pass through all operators.
   [[nodiscard]] Status read();
+  // Limits the following reads, so that slow Python functions finish each batch in about half a
+  // second, and checkpoints go on. `time` is how long they took for the last read, of `rows` rows.
+  // A batch keeps at least `concurrency` rows.
+  void pace(uint64_t rows, std::chrono::nanoseconds time, size_t concurrency);
   // The job numbers its reads, and last_read_sequence() is the number of its last read from this
   // feed. Among equally urgent feeds, the job picks the feed that it read least recently.
   [[nodiscard]] uint64_t last_read_sequence() const { return last_read_sequence_; }
@@ -66,6 +75,10 @@ class SourceDispatcher {
   // use_external_watermark()), this watermark can be ahead of watermark(), the watermark that the
   // operators have received.
   [[nodiscard]] Time read_watermark() const { return read_watermark_; }
+  // Returns read_watermark() with the idleness of the source. REQUIRES: has_source().
+  [[nodiscard]] InputWatermark input_watermark() const {
+    return {read_watermark_, !source_->is_ready() && source_->is_idle(), source_->idle_timeout()};
+  }
   [[nodiscard]] bool has_ended() const { return read_watermark_ == kernel::kEndOfTime; }
   [[nodiscard]] bool has_source() const { return source_ != nullptr; }
   [[nodiscard]] Source& source() const { return *source_; }
@@ -116,6 +129,7 @@ class SourceDispatcher {
   [[nodiscard]] Status receive(Batch& rows);
   [[nodiscard]] Status deliver(Batch& rows);
   [[nodiscard]] Status push_skipped();
+  void track_blocked_input(bool has_progress);
   // Returns the value for the _arrival column, normally the wall clock time. If _arrival is the
   // event time, the result is at least the current watermark, so that new rows are never late. The
   // watermark can be ahead of the clock after restoring a checkpoint from a machine whose clock was
@@ -149,6 +163,10 @@ class SourceDispatcher {
   uint64_t lag_ = 0;
   std::vector<PartitionWatermark> partitions_;
   std::chrono::nanoseconds read_time_ = {};
+  size_t rows_per_read_ = 0;  // the limit that pace() has set
+  Activity::Step read_step_;
+  Activity::Step input_step_;
+  std::optional<Activity::Clock::time_point> blocked_since_;
 };
 
 }  // namespace quorate::stream

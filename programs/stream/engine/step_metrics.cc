@@ -28,8 +28,9 @@ std::string step_name_of(const kernel::PlanNode& node) {
 // Returns the display name of the Python function that `node` calls. Returns "" if `node` calls
 // none of the functions in `names`.
 std::string udf_step_name(const kernel::PlanNode& node, const StepMetrics::Names& names) {
-  const bool may_call =
-      node.kind == kernel::PlanNode::Kind::kMap || node.kind == kernel::PlanNode::Kind::kLookup;
+  const bool may_call = node.kind == kernel::PlanNode::Kind::kMap ||
+                        node.kind == kernel::PlanNode::Kind::kLookup ||
+                        node.kind == kernel::PlanNode::Kind::kKeyedFunction;
   for (const auto& [function, name] : names) {
     if (may_call && node.text.find(function + "(") != std::string::npos) {
       return truncated(name);

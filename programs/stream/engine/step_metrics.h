@@ -34,6 +34,11 @@ class StepMetrics {
   using Names = std::map<std::string, std::string>;
   void add(const kernel::Plan& plan, const std::string& target, const Names& names = {});
 
+  // Returns the name of the step to which a node of a query belongs.
+  [[nodiscard]] const std::string& name_of(size_t query, size_t node) const {
+    return steps_[queries_[query].steps[node]].name;
+  }
+
   // ---- Each thread sums up its rows and time in a vector with one OperatorStats per step.
 
   [[nodiscard]] std::vector<OperatorStats> make_empty_stats() const {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/engine/udf_evaluator.h"
 
+#include <algorithm>
 #include <iostream>
 
 namespace quorate::stream {
@@ -12,8 +13,11 @@ constexpr size_t kFunctionsMax = 64;
 }  // namespace
 
 Status UdfEvaluator::start() {
-  for (PythonProcess& process : processes_) {
-    RETURN_IF_ERROR(process.start());
+  for (const std::shared_ptr<PythonProcess>& process : processes_) {
+    RETURN_IF_ERROR(process->start());
+  }
+  for (const kernel::PythonFunction& function : keyed_functions_) {
+    RETURN_IF_ERROR(PythonProcess(python_, function, activity_).start());
   }
   return Status::success();
 }
@@ -21,18 +25,41 @@ Status UdfEvaluator::start() {
 Result<kernel::ExternalFunctions::Call> UdfEvaluator::define(
     const kernel::PythonFunction& function) {
   RETURN_IF_ERROR(PythonProcess::check(function));
-  if (processes_.size() == kFunctionsMax) {
+  if (processes_.size() + keyed_functions_.size() == kFunctionsMax) {
     return Status(
         Code::kInvalidArgument,
         "a job can have at most " + std::to_string(kFunctionsMax) + " functions in Python");
   }
-  PythonProcess& process = processes_.emplace_back(python_, function);
-  std::string name = function.name;
-  if (const auto step = function.options.find("step"); step != function.options.end()) {
-    name = step_names_[function.name] = step->second;
+  if (function.options.contains("step")) {
+    step_names_[function.name] = function.option("step");
   }
-  return Call([this, &process, name](std::string_view rows) -> Result<std::string> {
-    auto answer = process.call(rows);
+  if (function.option("batch") != "true") {
+    concurrency_ = std::max(concurrency_, concurrency_of(function));
+  }
+  if (function.is_keyed()) {
+    keyed_functions_.push_back(function);
+    return Call();
+  }
+  processes_.push_back(std::make_shared<PythonProcess>(python_, function, activity_));
+  return make_call(function, processes_.back());
+}
+
+kernel::ExternalFunctions::Call UdfEvaluator::instantiate(const kernel::PythonFunction& function) {
+  return make_call(function, std::make_shared<PythonProcess>(python_, function, activity_));
+}
+
+kernel::ExternalFunctions::Call UdfEvaluator::make_call(const kernel::PythonFunction& function,
+                                                        std::shared_ptr<PythonProcess> process) {
+  const std::string name =
+      function.options.contains("step") ? function.option("step") : function.name;
+  const bool is_per_row = function.option("batch") != "true";
+  return Call([this, process, name, is_per_row](std::string_view rows) -> Result<std::string> {
+    RETURN_IF_ERROR(process->start());
+    const auto begin = std::chrono::steady_clock::now();
+    auto answer = process->call(rows);
+    if (is_per_row) {
+      per_row_time_ = per_row_time_.load() + (std::chrono::steady_clock::now() - begin);
+    }
     RETURN_IF_ERROR(answer);
     if (answer->failures > 0) {
       count_failures(name, *answer);

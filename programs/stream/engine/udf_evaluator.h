@@ -3,7 +3,8 @@
 // keys from the cluster.
 #pragma once
 
-#include <deque>
+#include <atomic>
+#include <chrono>
 #include <map>
 #include <memory>
 #include <mutex>
@@ -18,9 +19,9 @@ namespace quorate::stream {
 class UdfEvaluator final : public kernel::ExternalFunctions {
  public:
   // `python` is the interpreter. If it is empty, Python functions are not allowed. `cluster` may be
-  // null.
-  UdfEvaluator(std::string python, ClusterConnector* cluster)
-      : python_(std::move(python)), cluster_(cluster) {}
+  // null. `activity` is that of the calling thread, and must outlive this object.
+  UdfEvaluator(std::string python, ClusterConnector* cluster, Activity& activity)
+      : python_(std::move(python)), cluster_(cluster), activity_(activity) {}
 
   // Each reader thread has its own UdfEvaluator. This call makes it count its failed function calls
   // in `main_evaluator`, the main job's instance. Call it before any function runs.
@@ -32,6 +33,7 @@ class UdfEvaluator final : public kernel::ExternalFunctions {
   [[nodiscard]] Status start();
 
   [[nodiscard]] Result<Call> define(const kernel::PythonFunction& function) override;
+  [[nodiscard]] Call instantiate(const kernel::PythonFunction& function) override;
   [[nodiscard]] Result<Values> look_up(const std::string& keyspace,
                                        const std::vector<std::string>& keys) override;
 
@@ -41,17 +43,28 @@ class UdfEvaluator final : public kernel::ExternalFunctions {
   // Maps each function's name to its option `step`: the name under which the function appears in
   // the job's per-step metrics (step_metrics.h).
   [[nodiscard]] const std::map<std::string, std::string>& step_names() const { return step_names_; }
+  // Returns the total time of the functions that are called once for each row.
+  [[nodiscard]] std::chrono::nanoseconds per_row_time() const { return per_row_time_; }
+  // Returns the most rows that such a function works on at once, or 0 if there is no such function.
+  [[nodiscard]] size_t concurrency() const { return concurrency_; }
 
  private:
   struct FailureCounts {
     std::mutex mutex;
     std::map<std::string, uint64_t> counts;
   };
+  [[nodiscard]] Call make_call(const kernel::PythonFunction& function,
+                               std::shared_ptr<PythonProcess> process);
   void count_failures(const std::string& function, const PythonProcess::Answer& answer);
 
   const std::string python_;
   ClusterConnector* const cluster_;
-  std::deque<PythonProcess> processes_;
+  Activity& activity_;
+  std::vector<kernel::PythonFunction> keyed_functions_;
+  // The processes of the other functions, which all queries share.
+  std::vector<std::shared_ptr<PythonProcess>> processes_;
+  std::atomic<std::chrono::nanoseconds> per_row_time_ = std::chrono::nanoseconds(0);
+  size_t concurrency_ = 0;
   std::map<std::string, std::string> step_names_;
   std::shared_ptr<FailureCounts> failures_ = std::make_shared<FailureCounts>();
 };

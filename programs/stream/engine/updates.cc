@@ -117,6 +117,10 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
         "would not retract the rows written since the last checkpoint");
   }
   const std::string key = key_expression(target);
+  if (has_verbatim_format(target) && (key.empty() || !is_in_kafka(target))) {
+    return fail("this query emits updates, which format = '" + option(target, "format") +
+                "' can only write to a Kafka topic with a key");
+  }
   if (key.empty()) {
     if (!option(target, "value").empty()) {
       return fail("this query emits updates, so a table with the option 'value' needs a key");

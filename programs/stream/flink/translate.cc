@@ -115,6 +115,7 @@ Status check_table(const kernel::ConnectorTable& table) {
   static const std::map<std::string, std::set<std::string>> kValues = {
       {"connector", {"kafka", "file"}},
       {"format", {"json", "debezium"}},
+      {"start", {"earliest", "latest"}},
       {"timestamps", {"zoned", "ms", "s"}}};
   const std::string table_suffix = " of table " + table.name;
   for (const auto& [name, values] : kValues) {
@@ -129,6 +130,19 @@ Status check_table(const kernel::ConnectorTable& table) {
   }
   if (!table.computed.empty() || !table.arrival_column.empty()) {
     return unsupported("a computed column" + table_suffix);
+  }
+  return Status::success();
+}
+
+Status check_function(const kernel::PythonFunction& function) {
+  if (function.is_keyed()) {
+    return unsupported("a Python function with state and timers for each key");
+  }
+  if (function.options.contains("concurrency")) {
+    return unsupported("concurrent calls of a Python function");
+  }
+  if (function.option("on_error") == "return") {
+    return unsupported("a Python function whose failed rows are kept (on_error = 'return')");
   }
   return Status::success();
 }
@@ -566,7 +580,9 @@ class FlinkTranslation {
   Status add(const kernel::Statement& statement) {
     using enum kernel::Statement::Kind;
     switch (statement.kind) {
-      case kFunction: functions_.push_back(&statement.function); return Status::success();
+      case kFunction:
+        functions_.push_back(&statement.function);
+        return check_function(statement.function);
       case kExplain: return unsupported("EXPLAIN");
       case kQuery: return add_query(statement);
       case kTable:

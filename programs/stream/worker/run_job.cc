@@ -22,6 +22,7 @@
 #include "programs/stream/flink/job.h"
 #include "programs/stream/worker/assignment.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
+#include "programs/stream/worker/health_reporter.h"
 #include "programs/system/stop_signal.h"
 
 namespace quorate::stream {
@@ -80,6 +81,7 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   (*job)->set_reader_count(assignment.parallel);
   (*job)->enable_checkpoints(cluster_checkpoints(client, assignment),
                              std::chrono::milliseconds(assignment.interval_ms));
+  const HealthReporter reporter(client, assignment, **job);
   return (*job)->run();
 }
 

@@ -16,9 +16,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "os/process.h"
 #include "programs/stream/engine/checkpoint_storage.h"
+#include "programs/system/files.h"
 
 namespace quorate::stream {
 
@@ -154,6 +156,17 @@ std::string memory_limit_message(uint64_t limit) {
          "raise the limit: quorate stream worker --memory SIZE";
 }
 
+// Returns true if all nodes in the reply of CLUSTER SLOTS advertise a loopback address. The address
+// to which this worker has connected proves nothing, because it may run next to one of the nodes.
+bool is_local_cluster(const Reply& slots) {
+  const auto is_local = [](const Reply& part) {
+    return part.items.empty() || Address{part.items.front().text}.is_loopback();
+  };
+  return !slots.items.empty() && std::ranges::all_of(slots.items, [&](const Reply& range) {
+    return std::ranges::all_of(range.items, is_local);
+  });
+}
+
 }  // namespace
 
 Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
@@ -196,6 +209,9 @@ void Worker::request_jobs() {
       next_lease_at_ = Clock::now() + kLeasePollTimeout;
       return;
     }
+    if (!has_chosen_storage_) {
+      choose_checkpoint_storage();
+    }
     for (const verbs::Assignment& job : leased->jobs) {
       const Assignment assignment = assignment_of(job, options_);
       if (const Status status = start(assignment); !status.ok()) {
@@ -214,6 +230,28 @@ void Worker::request_jobs() {
     pending_lease_ = send_request(*lease_client_, verb,
                                   Duration::millis(is_full ? 0 : kLeasePollTimeout.count()));
     next_lease_at_ = Clock::now() + (is_full ? kHeartbeatInterval : Clock::duration());
+  }
+}
+
+// All workers of a cluster that only this machine can reach see the same directory.
+void Worker::choose_checkpoint_storage() {
+  if (options_.checkpoints.empty()) {
+    const auto slots = client_->command({"CLUSTER", "SLOTS"}).wait();
+    if (!slots.ok()) {
+      return;
+    }
+    const std::string folder = system::state_folder() + "/checkpoints";
+    std::error_code error;
+    if (is_local_cluster(*slots)) {
+      std::filesystem::create_directories(folder, error);
+      std::filesystem::permissions(folder, std::filesystem::perms::owner_all, error);
+      options_.checkpoints = error ? "" : folder;
+    }
+  }
+  has_chosen_storage_ = true;
+  if (!options_.checkpoints.empty()) {
+    log_line("keeps large checkpoints in " + options_.checkpoints);
+    cleaner_.emplace(*client_, options_);
   }
 }
 
@@ -351,10 +389,10 @@ void Worker::clean() {
   const auto now = Clock::now();
   const bool is_busy =
       cleaning_.valid() && cleaning_.wait_for(Clock::duration()) != std::future_status::ready;
-  if (!options_.checkpoints.empty() && !is_busy && now >= next_cleanup_at_) {
+  if (cleaner_ && !is_busy && now >= next_cleanup_at_) {
     next_cleanup_at_ = now + kCleanInterval;
     cleaning_ = std::async(std::launch::async, [this, started = std::exchange(started_jobs_, {})] {
-      cleaner_.clean(started);
+      cleaner_->clean(started);
     });
   }
 }

@@ -93,13 +93,12 @@ class Worker {
 
   Worker(const WorkerOptions& options, std::unique_ptr<Client> client,
          std::unique_ptr<Client> lease_client)
-      : options_(options),
-        client_(std::move(client)),
-        lease_client_(std::move(lease_client)),
-        cleaner_(*client_, options_) {}
+      : options_(options), client_(std::move(client)), lease_client_(std::move(lease_client)) {}
 
   [[nodiscard]] static Result<Process> spawn();
   void request_jobs();
+  // Sets the default of the option --checkpoints. Called once the cluster responds.
+  void choose_checkpoint_storage();
   void send_heartbeat();
   void on_heartbeat_result(const verbs::HeartbeatResult& response);
   // If a slot is free, starts the next job's process in advance, since the engine loads slowly.
@@ -113,7 +112,7 @@ class Worker {
   // Periodically kills the jobs that exceed their memory limit.
   void enforce_memory_limits();
 
-  const WorkerOptions options_;
+  WorkerOptions options_;
   const std::unique_ptr<Client> client_;
   // The blocking STREAM.TAKE has its own connection, so that it does not delay heartbeats.
   const std::unique_ptr<Client> lease_client_;
@@ -129,11 +128,12 @@ class Worker {
   // to this worker to the time since which it is missing here. After a while, the worker returns
   // such a job to the cluster.
   std::map<uint64_t, Clock::time_point> missing_since_;
-  Clock::time_point next_memory_check_at_;  // time of the next memory check
-  CheckpointCleaner::Jobs started_jobs_;    // jobs not yet passed to cleaner_
-  CheckpointCleaner cleaner_;
-  Clock::time_point next_cleanup_at_;  // time of the next cleanup
-  std::future<void> cleaning_;         // uses cleaner_
+  Clock::time_point next_memory_check_at_;    // time of the next memory check
+  CheckpointCleaner::Jobs started_jobs_;      // jobs not yet passed to cleaner_
+  bool has_chosen_storage_ = false;           // from then on, options_ does not change
+  std::optional<CheckpointCleaner> cleaner_;  // set if there is a place for checkpoint files
+  Clock::time_point next_cleanup_at_;         // time of the next cleanup
+  std::future<void> cleaning_;                // uses cleaner_
 };
 
 }  // namespace quorate::stream

@@ -92,20 +92,19 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
 }
 
 // Splits a sink's buffered output, which is already formatted as text, into its rows.
-std::vector<std::string> split_rows(std::string_view text, bool is_csv) {
-  std::vector<std::string> rows;
-  for (size_t begin = 0; begin < text.size();) {
-    const size_t end = is_csv ? end_of_csv_row(text, begin) : text.find('\n', begin);
-    rows.emplace_back(text.substr(begin, end - begin));
-    begin = end + 1;
+std::vector<std::string_view> split_rows(std::string_view text, LineFormat format) {
+  std::vector<std::string_view> rows;
+  if (format == LineFormat::kFramed) {
+    for (Reader reader(text); reader.remaining() > 0;) {
+      rows.push_back(reader.bytes());
+    }
+    return rows;
   }
-  return rows;
-}
-
-uint64_t count_rows(std::string_view text, bool is_csv) {
-  uint64_t rows = 0;
-  for (size_t begin = 0; begin < text.size(); ++rows) {
-    begin = (is_csv ? end_of_csv_row(text, begin) : text.find('\n', begin)) + 1;
+  for (size_t begin = 0; begin < text.size();) {
+    const size_t end =
+        format == LineFormat::kCsv ? end_of_csv_row(text, begin) : text.find('\n', begin);
+    rows.push_back(text.substr(begin, end - begin));
+    begin = end + 1;
   }
   return rows;
 }
@@ -396,7 +395,7 @@ uint64_t random_first_sequence() {
 // Returns the index after the last row of the batch that starts at rows[begin]. `sequence` is the
 // sequence number of that first row. A batch stays within one block of kSequencesPerBlock sequence
 // numbers, because the next block may go to another partition of the queue (see QueueWriter).
-size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t sequence) {
+size_t end_of_batch(const std::vector<std::string_view>& rows, size_t begin, uint64_t sequence) {
   const uint64_t max = kSequencesPerBlock - sequence % kSequencesPerBlock;
   size_t end = begin;
   for (size_t bytes = 0; end < rows.size() && end - begin < max && bytes < kBatchBytes; ++end) {
@@ -418,16 +417,16 @@ size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t
 // deduplicate it.
 class QueueWriter {
  public:
-  QueueWriter(Client& client, std::string queue, bool is_csv)
-      : client_(client), queue_(std::move(queue)), is_csv_(is_csv) {}
+  QueueWriter(Client& client, std::string queue, LineFormat format)
+      : client_(client), queue_(std::move(queue)), format_(format) {}
 
   // Sends rows without deduplication. After a failure, some may be delivered twice.
   Status send(std::string_view text) const {
-    std::vector<std::string> rows = split_rows(text, is_csv_);
+    const std::vector<std::string_view> rows = split_rows(text, format_);
     for (size_t begin = 0; begin < rows.size(); begin += kWritesInFlightMax) {
       std::vector<std::vector<std::string>> commands;
       for (size_t row = begin; row < std::min(rows.size(), begin + kWritesInFlightMax); ++row) {
-        commands.push_back({"QUEUE.PRODUCE", queue_, std::move(rows[row])});
+        commands.push_back({"QUEUE.PRODUCE", queue_, std::string(rows[row])});
       }
       RETURN_IF_ERROR(send_items(
           std::move(commands),
@@ -438,7 +437,7 @@ class QueueWriter {
   }
 
   Status put(uint64_t sequence, std::string_view text) const {
-    const std::vector<std::string> rows = split_rows(text, is_csv_);
+    const std::vector<std::string_view> rows = split_rows(text, format_);
     for (size_t begin = 0; begin < rows.size();) {
       const size_t end = end_of_batch(rows, begin, sequence + begin);
       RETURN_IF_ERROR(append(rows, begin, end, sequence + begin));
@@ -457,7 +456,7 @@ class QueueWriter {
 
   // Appends the rows [begin, end). If the queue has no room for all of them, they are sent one by
   // one.
-  Status append(const std::vector<std::string>& rows, size_t begin, size_t end,
+  Status append(const std::vector<std::string_view>& rows, size_t begin, size_t end,
                 uint64_t sequence) const {
     const auto from = rows.begin() + static_cast<std::ptrdiff_t>(begin);
     std::vector<std::string> words = {"QUEUE.APPEND", queue_, writer_id_of(sequence),
@@ -479,21 +478,22 @@ class QueueWriter {
 
   Client& client_;
   const std::string queue_;
-  const bool is_csv_;
+  const LineFormat format_;
 };
 
 Result<std::unique_ptr<Sink>> open_queue_sink(Client& client, kernel::Engine& engine,
                                               const kernel::ConnectorTable& table,
                                               const std::vector<kernel::ColumnSpec>& columns) {
-  const bool is_csv = option(table, "format") == "csv";
-  const QueueWriter writer(client, name_in_cluster(table), is_csv);
+  const LineFormat format =
+      has_verbatim_format(table) ? LineFormat::kFramed : line_format_of(table, false);
+  const QueueWriter writer(client, name_in_cluster(table), format);
   return make_line_sink(
-      engine, columns, is_csv, false,
+      engine, columns, format,
       {.write = [writer](std::string_view text) { return writer.send(text); },
        .put = [writer](uint64_t sequence,
                        std::string_view text) { return writer.put(sequence, text); },
        .begin = random_first_sequence(),
-       .count = [is_csv](std::string_view text) { return count_rows(text, is_csv); },
+       .count = [format](std::string_view text) { return split_rows(text, format).size(); },
        .dedup_retention = kQueueRetention});
 }
 
@@ -562,7 +562,7 @@ class RedisStreamWriter {
   // the sequence number of the first row. REQUIRES: this process has written all of its earlier
   // rows.
   Status reserve(uint64_t sequence, std::string_view text) const {
-    for (uint64_t left = count_rows(text, false); left > 0;) {
+    for (uint64_t left = split_rows(text, LineFormat::kJson).size(); left > 0;) {
       RETURN_IF_ERROR(send(script_command(kReserveScript, sequence)));
       const uint64_t rows = std::min(left, kSequencesPerWriter - sequence % kSequencesPerWriter);
       sequence += rows;
@@ -572,13 +572,13 @@ class RedisStreamWriter {
   }
 
   Status put(uint64_t sequence, std::string_view text) const {
-    const std::vector<std::string> rows = split_rows(text, false);
+    const std::vector<std::string_view> rows = split_rows(text, LineFormat::kJson);
     for (size_t row = 0; row < rows.size();) {
       const uint64_t first = sequence + row;
       std::vector<std::string> words = script_command(kAppendScript, first);
       words.push_back(length_max_);
       for (const size_t end = end_of_batch(rows, row, first); row < end; ++row) {
-        words.push_back(rows[row]);
+        words.emplace_back(rows[row]);
       }
       const Status status = send(words);
       if (status.message().find("the counter is lost") == std::string::npos) {
@@ -652,7 +652,8 @@ Result<std::unique_ptr<Sink>> open_redis_stream_sink(
       engine, columns,
       {.write =
            [writer, next = begin](std::string_view text) mutable {
-             const uint64_t sequence = std::exchange(next, next + count_rows(text, false));
+             const uint64_t sequence =
+                 std::exchange(next, next + split_rows(text, LineFormat::kJson).size());
              RETURN_IF_ERROR(writer.reserve(sequence, text));
              return writer.put(sequence, text);
            },
@@ -660,7 +661,7 @@ Result<std::unique_ptr<Sink>> open_redis_stream_sink(
                        std::string_view text) { return writer.put(sequence, text); },
        .reserve = [writer](uint64_t at, std::string_view text) { return writer.reserve(at, text); },
        .begin = begin,
-       .count = [](std::string_view text) { return count_rows(text, false); }});
+       .count = [](std::string_view text) { return split_rows(text, LineFormat::kJson).size(); }});
 }
 
 }  // namespace
@@ -676,6 +677,7 @@ std::optional<JobAttempt> ClusterTableConnector::attempt() {
     return std::nullopt;
   }
   return JobAttempt{.name = fence_.lock + " " + std::to_string(fence_.token),
+                    .submission = fence_.lock + " " + std::to_string(assignment_->submitted_at_ms),
                     .check_lease = [this] { return check_assignment(client_, *assignment_); }};
 }
 

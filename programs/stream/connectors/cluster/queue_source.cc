@@ -134,6 +134,7 @@ class QueueSource final : public Source {
       if (checkpointed_.contains(id)) {
         duplicates.push_back({.receipt = message.receipt});
       } else if (unacknowledged_.insert_or_assign(id, message.receipt).second) {
+        record_send_time(message.produced_at_ms * 1'000);
         const size_t partition = message.id % watermarks_.size();
         new_messages[partition].bodies.emplace_back(message.body);
         new_messages[partition].messages.push_back(metadata_of(message, partition));
@@ -221,12 +222,10 @@ class QueueSource final : public Source {
 
   Result<Messages> receive(Duration wait) {
     checkpointed_.record_read(last_read_at_);
-    auto messages = queue_
-                        .receive({.limit = kernel::kBatchRowsMax,
-                                  .lease = kMessageLease,
-                                  .wait = wait,
-                                  .fence = fence()})
-                        .wait();
+    auto messages =
+        queue_
+            .receive({.limit = rows_max(), .lease = kMessageLease, .wait = wait, .fence = fence()})
+            .wait();
     if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
       RETURN_IF_ERROR(check_other_readers(0));
       // Reads carry the job's fencing token, but a partitioned queue rejects tokens. If the queue

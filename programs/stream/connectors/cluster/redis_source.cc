@@ -162,10 +162,11 @@ class RedisStreamSource final : public Source {
   // Fetches the next entries. Fails if any entry that the job has not read yet was removed from the
   // stream.
   Result<StreamPage> fetch_next() {
-    auto page = fetch(count_);
-    while (page.status().code() == Code::kTooLarge && count_ > 1) {
-      count_ /= 2;
-      page = fetch(count_);
+    uint64_t count = std::min<uint64_t>(count_, rows_max());
+    auto page = fetch(count);
+    while (page.status().code() == Code::kTooLarge && count > 1) {
+      count_ = count /= 2;
+      page = fetch(count);
     }
     RETURN_IF_ERROR(page);
     // A new job starts at the oldest entry that exists now. Entries that were trimmed since open()
@@ -177,7 +178,7 @@ class RedisStreamSource final : public Source {
     if ((create_revision_ != 0 && page->create_revision != create_revision_) ||
         page->entries_added < entries_read_ + found ||
         page->length < page->entries_added - entries_read_ ||
-        (found < count_ && entries_read_ + found < std::min(page->entries_added, stop_count_))) {
+        (found < count && entries_read_ + found < std::min(page->entries_added, stop_count_))) {
       return Status(
           Code::kNotFound,
           "entries of the stream " + key_ + " after " + last_id_ +
@@ -205,6 +206,7 @@ class RedisStreamSource final : public Source {
         message.time = millis * 1'000;
       }
     }
+    record_send_time(messages.front().time);
     last_id_ = entries.back().items[0].text;
     const std::vector<std::string_view> lines(objects.begin(), objects.end());
     const Status status = decoder_->push(lines, key_, 0, visit, messages);

@@ -11,6 +11,9 @@ namespace quorate::stream::kafka {
 namespace {
 
 constexpr int kWarning = 4;  // syslog level
+// When its prefetch queue is full, librdkafka stops fetching for a second. From 2.2 on, a setting
+// shortens that pause. KafkaSource::probe_brokers() ends it in older versions.
+constexpr int kVersionWithQueueBackoff = 0x02020000;
 
 void log(const rd_kafka_t*, int level, const char*, const char* text) {
   if (level <= kWarning) {
@@ -56,6 +59,9 @@ Result<Settings> all_settings(const kernel::ConnectorTable& table, rd_kafka_type
   if (type == RD_KAFKA_PRODUCER) {
     // By default, keys are mapped to partitions in the same way as in Kafka's Java client.
     merged->insert(merged->begin(), {{"partitioner", "murmur2_random"}, {"retry.backoff.ms", "5"}});
+  }
+  if (type == RD_KAFKA_CONSUMER && rd_kafka_version() >= kVersionWithQueueBackoff) {
+    merged->insert(merged->begin(), {"fetch.queue.backoff.ms", "10"});
   }
   merged->insert(merged->end(), required.begin(), required.end());
   return merged;
@@ -104,6 +110,26 @@ Result<ClientHandle> connect(const kernel::ConnectorTable& table, rd_kafka_type_
 std::string topic_of(const kernel::ConnectorTable& table) {
   const std::string topic = option(table, "topic");
   return topic.empty() ? table.name : topic;
+}
+
+PartitionListHandle make_offset_list(const std::string& topic,
+                                     const std::map<int32_t, int64_t>& offsets) {
+  PartitionListHandle list(rd_kafka_topic_partition_list_new(static_cast<int>(offsets.size())));
+  for (const auto& [partition, offset] : offsets) {
+    rd_kafka_topic_partition_list_add(list.get(), topic.c_str(), partition)->offset = offset;
+  }
+  return list;
+}
+
+Status check_offset_list(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,
+                         const rd_kafka_topic_partition_list_t& list) {
+  for (int i = 0; i < list.cnt && error == RD_KAFKA_RESP_ERR_NO_ERROR; ++i) {
+    error = list.elems[i].err;
+  }
+  if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
+    return kafka_error(table, error, rd_kafka_err2str(error));
+  }
+  return Status::success();
 }
 
 Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,

@@ -5,6 +5,8 @@
 
 #include <librdkafka/rdkafka.h>
 
+#include <cstdint>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -48,6 +50,14 @@ using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
 [[nodiscard]] Result<Settings> user_settings(const kernel::ConnectorTable& table);
 
 [[nodiscard]] std::string topic_of(const kernel::ConnectorTable& table);
+
+// Returns a list of partitions of the topic, each with an offset or a timestamp.
+[[nodiscard]] PartitionListHandle make_offset_list(const std::string& topic,
+                                                   const std::map<int32_t, int64_t>& offsets);
+// Fails if the request that has filled `list` returned an error, or failed for one partition.
+[[nodiscard]] Status check_offset_list(const kernel::ConnectorTable& table,
+                                       rd_kafka_resp_err_t error,
+                                       const rd_kafka_topic_partition_list_t& list);
 
 // Converts an error of librdkafka. The code is kInvalidArgument if the error is permanent, kTimeout
 // if the topic is not known yet, and otherwise kUnavailable, for which an immediate retry may help.

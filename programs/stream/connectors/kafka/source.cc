@@ -10,10 +10,12 @@
 #include <utility>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "base/text.h"
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/connectors/kafka/client.h"
+#include "programs/stream/connectors/kafka/consumer_group.h"
 #include "programs/stream/connectors/options.h"
 
 namespace quorate::stream::kafka {
@@ -33,13 +35,17 @@ constexpr int kProbeTimeoutMillis = 2'000;
 constexpr auto kDiscoveryInterval = std::chrono::seconds(30);
 constexpr auto kMissingTopicInterval = std::chrono::milliseconds(500);
 constexpr auto kBrokerProbeInterval = std::chrono::milliseconds(500);
+// During a backlog, the brokers are also probed whenever the job has read about a sixth of
+// librdkafka's prefetch queue, which holds 100,000 messages or 64 MiB.
+constexpr size_t kBytesBetweenProbes = 10 << 20;
+constexpr size_t kCountedBytesPerMessageMin = (64 << 20) / 100'000;
 constexpr uint32_t kIdleSeconds = 5;
 constexpr int64_t kNever = -1;
 
 // A batch of messages from librdkafka, which are released on destruction.
 class MessageBatch {
  public:
-  MessageBatch() : messages_(kernel::kBatchRowsMax) {}
+  explicit MessageBatch(size_t count_max) : messages_(count_max) {}
   MessageBatch(const MessageBatch&) = delete;
   MessageBatch& operator=(const MessageBatch&) = delete;
   ~MessageBatch() {
@@ -55,6 +61,9 @@ class MessageBatch {
       return;
     }
     messages_[count_++] = first;
+    if (messages_.size() == 1) {
+      return;
+    }
     const ssize_t fetched =
         rd_kafka_consume_batch_queue(queue, 0, messages_.data() + 1, messages_.size() - 1);
     count_ += static_cast<size_t>(std::max<ssize_t>(fetched, 0));
@@ -68,6 +77,14 @@ class MessageBatch {
   size_t count_ = 0;
 };
 
+std::optional<Time> time_of(const rd_kafka_message_t& message) {
+  const int64_t millis = rd_kafka_message_timestamp(&message, nullptr);
+  if (millis < 0 || millis >= kernel::kEndOfTime / 1'000) {
+    return std::nullopt;
+  }
+  return millis * 1'000;
+}
+
 MessageMetadata metadata_of(const rd_kafka_message_t& source) {
   const auto view = [](const void* bytes, size_t size) {
     return bytes == nullptr
@@ -75,12 +92,9 @@ MessageMetadata metadata_of(const rd_kafka_message_t& source) {
                : std::optional(std::string_view(static_cast<const char*>(bytes), size));
   };
   MessageMetadata message{.key = view(source.key, source.key_len),
+                          .time = time_of(source),
                           .partition = source.partition,
                           .offset = source.offset};
-  const int64_t millis = rd_kafka_message_timestamp(&source, nullptr);
-  if (millis >= 0 && millis < kernel::kEndOfTime / 1'000) {
-    message.time = millis * 1'000;
-  }
   rd_kafka_headers_t* headers = nullptr;
   if (rd_kafka_message_headers(&source, &headers) == RD_KAFKA_RESP_ERR_NO_ERROR) {
     const char* name = nullptr;
@@ -128,32 +142,44 @@ class KafkaSource final : public Source {
     }
     idle_timeout_ = std::chrono::seconds(idle_seconds);
     is_bounded_ = option(table_, "stop") == "latest";
-    const Status found = discover_partitions(kTimeoutMillis, option(table_, "start") == "latest");
+    const auto settings = user_settings(table_);
+    RETURN_IF_ERROR(settings);
+    if (std::ranges::count(*settings, "group.id", &Settings::value_type::first) > 0) {
+      group_.emplace(client_.get(), topic_of(table_));
+    } else if (starts_at_group()) {
+      return Status(Code::kInvalidArgument,
+                    "start = 'group' needs a consumer group: settings = 'group.id=NAME'");
+    }
+    const Status found = discover_partitions(kTimeoutMillis);
     // A producer may create the topic later. Its partitions are then read from the beginning.
     if (is_topic_missing_ && !is_bounded_) {
       std::cerr << "quorate stream: waiting for the topic " + topic_of(table_) +
                        ", which does not exist yet\n";
       return Status::success();
     }
-    return found;
+    RETURN_IF_ERROR(found);
+    return init_offsets();
   }
 
   Result<bool> read(const kernel::BatchVisitor& visit) override {
     RETURN_IF_ERROR(start());
     if (Clock::now() >= next_discovery_at_) {
       // Transient errors are ignored, since discovery runs again later.
-      const Status found = discover_partitions(kRequestTimeoutMillis, false);
+      const Status found = discover_partitions(kRequestTimeoutMillis);
       if (found.code() == Code::kInvalidArgument) {
         return found;
       }
     }
     probe_brokers();
+    if (group_) {
+      group_->poll();
+    }
     // The source ends only if it has stop offsets. Otherwise more messages or partitions may come.
     if (is_bounded_ && std::all_of(partitions_.begin(), partitions_.end(),
                                    [](const auto& entry) { return entry.second.is_finished(); })) {
       return false;
     }
-    MessageBatch messages;
+    MessageBatch messages(rows_max());
     messages.read(queue_.get());
     for (auto rest = messages.messages(); !rest.empty();) {
       const auto consumed = consume_messages(rest, visit);
@@ -185,6 +211,10 @@ class KafkaSource final : public Source {
       lag += lag_of(id, partition);
     }
     return lag;
+  }
+  bool is_blocked() const override {
+    const bool is_unreachable = !partitions_.empty() && probe_failed_at_ > probe_succeeded_at_;
+    return is_unreachable || lag() > 0;
   }
   std::vector<PartitionWatermark> partitions() const override {
     std::vector<PartitionWatermark> active;
@@ -245,18 +275,59 @@ class KafkaSource final : public Source {
   // Continues from the offsets that a checkpoint has saved in `position`. A partition without a
   // saved offset is new, and is read from the beginning.
   Status resume(std::string_view position) override {
+    ASSERT(!decoder_, "a source is resumed before its first read");
     if (!std::exchange(is_resumed_, true)) {
       for (auto& [id, partition] : partitions_) {
         partition.next = RD_KAFKA_OFFSET_BEGINNING;
       }
     }
-    Reader reader(position);
-    const uint64_t skipped = reader.varint();
-    // `skipped` counts the malformed messages that the job has ignored. All reader threads get all
-    // saved positions, so only thread 0 restores the count, or it would be multiplied.
+    const auto saved = read_position(position);
+    RETURN_IF_ERROR(saved);
+    // All reader threads get all saved positions, so only thread 0 restores the count of skipped
+    // messages, or it would be multiplied.
     if (assignment_.index == 0) {
-      restored_skipped_ += skipped;
+      restored_skipped_ += saved->skipped;
     }
+    for (const auto& [id, partition] : saved->partitions) {
+      partitions_.insert_or_assign(id, partition);
+    }
+    return Status::success();
+  }
+
+  // A misspelled group must not make a job read the whole topic again.
+  Status check_start() const override {
+    if (starts_at_group() && !is_resumed_ && !has_start_offset_) {
+      return Status(Code::kInvalidArgument,
+                    "start = 'group', but the consumer group has no offset in the topic " +
+                        topic_of(table_) + ". Check the setting group.id, or use another start");
+    }
+    return Status::success();
+  }
+
+  Status release(std::string_view position) override {
+    if (!group_) {
+      return Status::success();
+    }
+    const auto saved = read_position(position);
+    RETURN_IF_ERROR(saved);
+    for (const auto& [id, partition] : saved->partitions) {
+      if (partition.next >= 0) {
+        group_->set_offset(id, partition.next);
+      }
+    }
+    return Status::success();
+  }
+
+ private:
+  using Offsets = std::map<int32_t, int64_t>;  // by partition
+  struct SavedPosition {
+    uint64_t skipped = 0;                             // the number of malformed messages
+    std::map<int32_t, PartitionProgress> partitions;  // only those of this reader thread
+  };
+
+  Result<SavedPosition> read_position(std::string_view position) const {
+    Reader reader(position);
+    SavedPosition saved{reader.varint(), {}};
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
       PartitionProgress partition;
@@ -264,16 +335,15 @@ class KafkaSource final : public Source {
       partition.stop_offset = static_cast<int64_t>(reader.u64());
       partition.time = static_cast<Time>(reader.u64());
       if (is_assigned(id)) {
-        partitions_.insert_or_assign(id, partition);
+        saved.partitions.emplace(id, partition);
       }
     }
     if (!reader.done()) {
       return Status(Code::kCorrupted, "the position in topic " + topic_of(table_) + " is damaged");
     }
-    return Status::success();
+    return saved;
   }
 
- private:
   [[nodiscard]] bool is_assigned(int32_t partition) const {
     return assignment_.owns(static_cast<uint64_t>(partition));
   }
@@ -285,7 +355,7 @@ class KafkaSource final : public Source {
     const bool is_known =
         rd_kafka_get_watermark_offsets(client_.get(), topic_of(table_).c_str(), id, &first, &end) ==
         RD_KAFKA_RESP_ERR_NO_ERROR;
-    if (!is_known || partition.next < 0 || end <= partition.next) {
+    if (!is_known || partition.next < 0 || partition.is_finished() || end <= partition.next) {
       return 0;
     }
     return static_cast<uint64_t>(end - partition.next);
@@ -327,7 +397,7 @@ class KafkaSource final : public Source {
 
   // Asks the brokers for the topic's partitions and adds the new ones. This is repeated
   // periodically, because a topic may get more partitions at any time.
-  Status discover_partitions(int timeout, bool from_end) {
+  Status discover_partitions(int timeout) {
     next_discovery_at_ = Clock::now() + kMissingTopicInterval;
     const rd_kafka_metadata_t* found = nullptr;
     rd_kafka_resp_err_t error = rd_kafka_metadata(client_.get(), 0, topic_.get(), &found, timeout);
@@ -353,48 +423,72 @@ class KafkaSource final : public Source {
       if (partitions_.contains(id) || !is_assigned(id) || (decoder_ && is_bounded_)) {
         continue;
       }
-      PartitionProgress partition;
       if (decoder_) {
-        RETURN_IF_ERROR(start_consuming(id, partition));
-      } else {
-        RETURN_IF_ERROR(init_offsets(id, partition, from_end));
+        RETURN_IF_ERROR(start_consuming(id, PartitionProgress()));
       }
-      partitions_.emplace(id, partition);
+      partitions_.emplace(id, PartitionProgress());
     }
     return Status::success();
   }
 
-  // Sets the start and stop offsets of a partition that is not in any checkpoint.
-  Status init_offsets(int32_t id, PartitionProgress& partition, bool from_end) const {
-    const auto first = query_offset(id, RD_KAFKA_OFFSET_BEGINNING, kTimeoutMillis);
+  // Sets the start and stop offsets for a job without a checkpoint.
+  Status init_offsets() {
+    const auto first = query_offsets(all_partitions_at(RD_KAFKA_OFFSET_BEGINNING), kTimeoutMillis);
     RETURN_IF_ERROR(first);
-    const auto end = query_offset(id, RD_KAFKA_OFFSET_END, kTimeoutMillis);
+    const auto end = query_offsets(all_partitions_at(RD_KAFKA_OFFSET_END), kTimeoutMillis);
     RETURN_IF_ERROR(end);
-    partition.next = from_end ? *end : *first;
-    partition.stop_offset = is_bounded_ ? *end : kNever;
+    auto start = option(table_, "start") == "latest" ? end : first;
+    if (table_.start_time) {
+      start = query_offsets(all_partitions_at(*table_.start_time / 1'000), kTimeoutMillis);
+    } else if (starts_at_group()) {
+      start = query_group_offsets();
+    }
+    RETURN_IF_ERROR(start);
+    for (auto& [id, partition] : partitions_) {
+      // A partition may have no message since the start time, or no offset in the group.
+      const int64_t fallback = (table_.start_time ? end : first)->at(id);
+      partition.next = start->at(id) < 0 ? fallback : start->at(id);
+      partition.stop_offset = is_bounded_ ? end->at(id) : kNever;
+      has_start_offset_ = has_start_offset_ || start->at(id) >= 0;
+    }
     return Status::success();
   }
 
-  // Asks the partition's leader for an offset. rd_kafka_query_watermark_offsets() would do the
-  // same, but it has been seen to block for minutes despite its timeout if that broker is down.
-  Result<int64_t> query_offset(int32_t id, int64_t logical_offset, int timeout) const {
-    const PartitionListHandle request(rd_kafka_topic_partition_list_new(1));
-    rd_kafka_topic_partition_list_add(request.get(), topic_of(table_).c_str(), id)->offset =
-        logical_offset;
-    rd_kafka_resp_err_t error = rd_kafka_offsets_for_times(client_.get(), request.get(), timeout);
-    const rd_kafka_topic_partition_t& found = request->elems[0];
-    if (error == RD_KAFKA_RESP_ERR_NO_ERROR) {
-      error = found.err;
+  [[nodiscard]] bool starts_at_group() const { return option(table_, "start") == "group"; }
+
+  [[nodiscard]] PartitionListHandle all_partitions_at(int64_t offset) const {
+    Offsets offsets;
+    for (const auto& [id, partition] : partitions_) {
+      offsets[id] = offset;
     }
-    if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
-      return kafka_error(table_, error, rd_kafka_err2str(error));
-    }
-    return found.offset;
+    return make_offset_list(topic_of(table_), offsets);
   }
 
-  // Checks whether the brokers are reachable, to distinguish an idle partition from an outage.
-  // During an outage, the watermark must not advance, because messages are only delayed. A
-  // background thread probes one partition at a time.
+  // Asks the leaders for the offsets at a time, or at either end. The function
+  // rd_kafka_query_watermark_offsets() has been seen to block for minutes despite its timeout.
+  Result<Offsets> query_offsets(const PartitionListHandle& list, int timeout) const {
+    return offsets_of(rd_kafka_offsets_for_times(client_.get(), list.get(), timeout), *list);
+  }
+  Result<Offsets> query_group_offsets() const {
+    const PartitionListHandle list = all_partitions_at(RD_KAFKA_OFFSET_INVALID);
+    return offsets_of(rd_kafka_committed(client_.get(), list.get(), kTimeoutMillis), *list);
+  }
+  Result<Offsets> offsets_of(rd_kafka_resp_err_t error,
+                             const rd_kafka_topic_partition_list_t& list) const {
+    RETURN_IF_ERROR(check_offset_list(table_, error, list));
+    Offsets offsets;
+    for (int i = 0; i < list.cnt; ++i) {
+      offsets[list.elems[i].partition] = list.elems[i].offset;
+    }
+    return offsets;
+  }
+
+  // Checks on a background thread whether the brokers are reachable, to distinguish an idle
+  // partition from an outage. During an outage, the watermark must not advance, because messages
+  // are only delayed.
+  //
+  // The request also wakes librdkafka's threads. They stop fetching when the prefetch queue is
+  // full, and would otherwise look at it again only after a second, long after it has run empty.
   void probe_brokers() {
     const Clock::time_point now = Clock::now();
     if (probe_result_.valid() &&
@@ -405,22 +499,17 @@ class KafkaSource final : public Source {
         probe_failed_at_ = now;
       }
     }
-    // The check only serves to keep an idle partition from holding back the watermark of the
-    // others. A topic with a single partition does not need it.
-    const bool is_alone = assignment_.count == 1 && partitions_.size() == 1;
-    if (partitions_.empty() || is_alone || probe_result_.valid() ||
-        now < probe_sent_at_ + kBrokerProbeInterval) {
+    const bool is_due =
+        now >= probe_sent_at_ + kBrokerProbeInterval || bytes_since_probe_ >= kBytesBetweenProbes;
+    if (partitions_.empty() || probe_result_.valid() || !is_due) {
       return;
     }
     probe_sent_at_ = now;
-    auto probed = partitions_.upper_bound(last_probed_partition_);
-    if (probed == partitions_.end()) {
-      probed = partitions_.begin();
-    }
-    last_probed_partition_ = probed->first;
-    probe_result_ = std::async(std::launch::async, [this, id = last_probed_partition_] {
-      return query_offset(id, RD_KAFKA_OFFSET_END, kProbeTimeoutMillis).ok();
-    });
+    bytes_since_probe_ = 0;
+    probe_result_ =
+        std::async(std::launch::async, [this, list = all_partitions_at(RD_KAFKA_OFFSET_END)] {
+          return query_offsets(list, kProbeTimeoutMillis).ok();
+        });
   }
 
   // Decodes the leading run of consecutive messages from one partition. Returns how many messages
@@ -439,8 +528,8 @@ class KafkaSource final : public Source {
       const bool is_consecutive =
           message->err == RD_KAFKA_RESP_ERR_NO_ERROR && message->partition == first.partition &&
           message->offset == first.offset + static_cast<int64_t>(lines_.size());
-      if (!is_consecutive || (message->len == 0 && !table_.is_changelog) ||
-          partition.is_finished()) {
+      const bool is_row = message->len > 0 || table_.is_changelog || decoder_->is_verbatim();
+      if (!is_consecutive || !is_row || partition.is_finished()) {
         break;
       }
       lines_.emplace_back(static_cast<const char*>(message->payload), message->len);
@@ -448,6 +537,7 @@ class KafkaSource final : public Source {
         messages_.push_back(metadata_of(*message));
       }
       partition.next = message->offset + 1;
+      bytes_since_probe_ += std::max(message->len, kCountedBytesPerMessageMin);
     }
     // After a pause of the whole topic, the other partitions are about to get messages too. If they
     // stayed idle, the first one would advance the watermark alone, and make their rows late.
@@ -459,11 +549,12 @@ class KafkaSource final : public Source {
     partition.idle_since = Clock::now();
     partition.is_at_end = false;
     // Skip the first message if it yields no row. That happens past the stop offset, and for a
-    // tombstone in a table that is not a changelog.
+    // tombstone in a table of JSON that is not a changelog.
     if (lines_.empty()) {
       partition.next = std::max(partition.next, first.offset + 1);
       return 1;
     }
+    record_send_time(time_of(first));
     RETURN_IF_ERROR(decoder_->push(
         lines_, topic_of(table_) + "[" + std::to_string(first.partition) + "]",
         static_cast<uint64_t>(first.offset),
@@ -498,9 +589,11 @@ class KafkaSource final : public Source {
   const kernel::ConnectorTable table_;
   const ClientHandle client_;
   const TopicHandle topic_;
-  const QueueHandle queue_;  // receives the messages of all partitions
+  const QueueHandle queue_;             // receives the messages of all partitions
+  std::optional<ConsumerGroup> group_;  // set if there is a setting group.id
   ReaderAssignment assignment_;
   bool is_resumed_ = false;
+  bool has_start_offset_ = false;  // the option `start` has found an offset in some partition
   std::map<int32_t, PartitionProgress> partitions_;
   std::unique_ptr<RowDecoder> decoder_;  // null until the first read()
   std::vector<std::string_view> lines_;
@@ -509,7 +602,7 @@ class KafkaSource final : public Source {
   bool is_bounded_ = false;
   bool is_topic_missing_ = false;        // the brokers do not know the topic
   Clock::time_point next_discovery_at_;  // when to look for new partitions
-  int32_t last_probed_partition_ = -1;
+  size_t bytes_since_probe_ = 0;
   Clock::time_point probe_sent_at_;                   // when the last probe was sent
   Clock::time_point probe_succeeded_at_;              // when the last successful probe was sent
   Clock::time_point probe_failed_at_ = Clock::now();  // when a probe last failed

@@ -64,6 +64,16 @@ bool has_option(const ConnectorTable& table, const std::string& name, std::strin
   return found != table.options.end() && found->second == value;
 }
 
+// With format = 'raw', the key and the values of headers are bytes, like the message itself.
+ColumnSpec in_format_of(const ConnectorTable& table, ColumnSpec column) {
+  if (has_option(table, "format", "raw") && column.name == "_key") {
+    column.type = "BLOB";
+  } else if (has_option(table, "format", "raw") && column.name == "_headers") {
+    column.type = "MAP(VARCHAR, BLOB)";
+  }
+  return column;
+}
+
 void extract_primary_key(duckdb::CreateTableInfo& info, ConnectorTable& table) {
   table.is_changelog =
       has_option(table, "format", "debezium") || has_option(table, "changes", "upsert");
@@ -120,8 +130,10 @@ void record_inputs(const duckdb::ParsedExpression& expression, const duckdb::Col
               "_arrival must be a column of its own, as in: arrived TIMESTAMP AS (_arrival). "
               "Queries can compute with that column");
         } else if (std::none_of(table.message.begin(), table.message.end(), is_named)) {
-          std::copy_if(message_columns().begin(), message_columns().end(),
-                       std::back_inserter(table.message), is_named);
+          const auto found = std::ranges::find_if(message_columns(), is_named);
+          if (found != message_columns().end()) {
+            table.message.push_back(in_format_of(table, *found));
+          }
         }
       });
 }
@@ -252,6 +264,25 @@ Time duration_option(const ConnectorTable& table, const std::string& option, boo
   return time;
 }
 
+// Parses the option `start` if it is not a keyword. A time without a zone is in UTC.
+std::optional<Time> start_time_of(const ConnectorTable& table) {
+  const auto found = table.options.find("start");
+  if (found == table.options.end() || found->second == "earliest" || found->second == "latest" ||
+      found->second == "group") {
+    return std::nullopt;
+  }
+  duckdb::timestamp_t time;
+  const auto result = duckdb::Timestamp::TryConvertTimestamp(found->second.data(),
+                                                             found->second.size(), time, true);
+  if (result != duckdb::TimestampCastResult::SUCCESS || !time.IsFinite() || time.value < 0) {
+    throw duckdb::BinderException(
+        "table %s: the option start cannot be '%s'; it can be earliest, latest, group, or a time "
+        "such as '2026-01-01 10:00:00'",
+        table.name, found->second);
+  }
+  return time.value;
+}
+
 }  // namespace
 
 std::string with_computed(const ConnectorTable& table, std::string from) {
@@ -299,6 +330,7 @@ void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table)
   table.state_ttl = duration_option(table, "state_ttl", true);
   table.ahead_max = duration_option(table, "ahead", true);
   table.rotation_period = duration_option(table, "rotate", false);
+  table.start_time = start_time_of(table);
   if (table.is_changelog) {
     table.columns.push_back({kDeleted, "BOOLEAN"});
     table.shapes.emplace_back();

@@ -44,6 +44,8 @@ struct ConnectorTable {
       0;  // option `rotation_period`: how long a sink writes to one file; 0: no rotation
   Time state_ttl = 0;  // option `state_ttl`: how long an idle key is retained; 0: forever
 
+  std::optional<Time> start_time;  // set if the option `start` is a timestamp
+
   // How far the watermark lags behind the event time, if that lag is constant. Only set when the
   // script is translated for Apache Flink.
   std::optional<Time> watermark_delay;

@@ -10,13 +10,17 @@
 #include "base/codec.h"
 #include "base/text.h"
 #include "programs/stream/engine/kernel/function_statement.h"
+#include "programs/stream/engine/kernel/guarded.h"
+#include "programs/stream/engine/kernel/program_body.h"
 
 namespace quorate::stream::kernel {
 namespace {
 
 using Positions = std::vector<duckdb::idx_t>;  // row indexes in a DuckDB vector
 
-struct ExternalFunctionTag final : duckdb::ScalarFunctionInfo {};
+struct ExternalFunctionTag final : duckdb::ScalarFunctionInfo {
+  std::function<ExternalFunctions::Call()> instantiate;  // set for a keyed function
+};
 
 Positions first_positions(size_t count) {
   Positions positions(count);
@@ -154,6 +158,17 @@ class UdfResultDecoder {
     }
   }
 
+  // Reads a result batch of a keyed function into an empty chunk.
+  void read(duckdb::DataChunk& chunk) {
+    const uint32_t rows = Reader(read_bytes(4)).u32();
+    check(rows > 0 && rows <= kBatchRowsMax);
+    for (duckdb::Vector& column : chunk.data) {
+      read(column, first_positions(rows));
+    }
+    chunk.SetChildCardinality(rows);
+  }
+  [[nodiscard]] bool is_done() const { return rest_.empty(); }
+
  private:
   Positions read_nulls(duckdb::Vector& vector, const Positions& rows) {
     if (read_bytes(1)[0] == 0) {
@@ -208,17 +223,22 @@ class UdfResultDecoder {
   std::string_view rest_;
 };
 
-void call_python(const ExternalFunctions::Call& call, duckdb::DataChunk& input,
-                 duckdb::Vector& result) {
+std::string arguments_of(const duckdb::DataChunk& input, size_t columns) {
   const Positions rows = first_positions(input.size());
   std::string arguments;
   Writer(arguments).u32(static_cast<uint32_t>(rows.size()));
-  for (const duckdb::Vector& vector : input.data) {
+  for (size_t i = 0; i < columns; ++i) {
     duckdb::RecursiveUnifiedVectorFormat column;
-    duckdb::Vector::RecursiveToUnifiedFormat(vector, column);
+    duckdb::Vector::RecursiveToUnifiedFormat(input.data[i], column);
     write_column(column, rows, arguments);
   }
-  UdfResultDecoder(value_or_throw(call(arguments))).read(result, rows);
+  return arguments;
+}
+
+void call_python(const ExternalFunctions::Call& call, duckdb::DataChunk& input,
+                 duckdb::Vector& result) {
+  UdfResultDecoder(value_or_throw(call(arguments_of(input, input.ColumnCount()))))
+      .read(result, first_positions(input.size()));
 }
 
 // Implements the SQL function get_key(), which looks up a key in the cluster. For a batch of rows,
@@ -254,11 +274,14 @@ void get_keys(ExternalFunctions& functions, duckdb::DataChunk& input, duckdb::Ve
 
 // Registers a function that is evaluated outside DuckDB. It is marked volatile, so that DuckDB
 // evaluates it for every row and never folds it into a constant during planning.
-void register_external(duckdb::Connection& connection, duckdb::ScalarFunction function) {
+void register_external(duckdb::Connection& connection, duckdb::ScalarFunction function,
+                       std::function<ExternalFunctions::Call()> instantiate = {}) {
   function.SetVolatile();
   function.SetFallible();
   function.SetNullHandling(duckdb::FunctionNullHandling::SPECIAL_HANDLING);
-  function.SetExtraFunctionInfo(duckdb::make_shared_ptr<ExternalFunctionTag>());
+  const auto tag = duckdb::make_shared_ptr<ExternalFunctionTag>();
+  tag->instantiate = std::move(instantiate);
+  function.SetExtraFunctionInfo(tag);
   duckdb::CreateScalarFunctionInfo info(std::move(function));
   connection.context->RegisterFunction(info);
 }
@@ -288,21 +311,52 @@ void register_python(duckdb::Connection& connection, FunctionStatement& text,
   if (!text.parameters.empty()) {
     const duckdb::LogicalType parameter_struct =
         type_named(context, "STRUCT(" + text.parameters + ")");
-    for (const auto& [unused, type] : duckdb::StructType::GetChildTypes(parameter_struct)) {
+    for (const auto& [parameter, type] : duckdb::StructType::GetChildTypes(parameter_struct)) {
       parameters.push_back(type);
+      text.function.parameters.push_back(lower_case(parameter.GetIdentifierName()));
       text.function.signature += "," + describe_type(type);
     }
   }
   text.function.signature += "]";
-  register_external(
-      connection, {name, std::move(parameters), result,
-                   [call = value_or_throw(functions.define(text.function))](
-                       duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vector& output) {
-                     call_python(call, input, output);
-                   }});
+  ExternalFunctions::Call call = value_or_throw(functions.define(text.function));
+  std::function<ExternalFunctions::Call()> instantiate;
+  if (text.function.is_keyed()) {
+    if (parameters.size() < 2 || parameters[0] != duckdb::LogicalType::TIMESTAMP ||
+        result.id() != duckdb::LogicalTypeId::LIST) {
+      throw duckdb::BinderException(
+          "the parameters of a keyed function must begin with the event time and the key, and its "
+          "result must be a list");
+    }
+    call = [](std::string_view) { return Status(Code::kInvalidArgument, kKeyedCallHint); };
+    instantiate = [&functions, keyed = text.function] { return functions.instantiate(keyed); };
+  }
+  register_external(connection,
+                    {name, std::move(parameters), result,
+                     [call](duckdb::DataChunk& input, duckdb::ExpressionState&,
+                            duckdb::Vector& output) { call_python(call, input, output); }},
+                    std::move(instantiate));
 }
 
 }  // namespace
+
+Result<std::string> encode_arguments(const Batch& batch, size_t columns) {
+  std::string arguments;
+  RETURN_IF_ERROR(catch_as_status([&] { arguments = arguments_of(batch.chunk(), columns); }));
+  return arguments;
+}
+
+Status decode_results(const RowCodec& codec, std::string_view bytes, const BatchVisitor& visit) {
+  for (UdfResultDecoder decoder(bytes); !decoder.is_done();) {
+    duckdb::DataChunk chunk;
+    RETURN_IF_ERROR(catch_as_status([&] {
+      chunk.Initialize(duckdb::Allocator::DefaultAllocator(), codec.body().types);
+      decoder.read(chunk);
+    }));
+    Batch batch(chunk);
+    RETURN_IF_ERROR(visit(batch));
+  }
+  return Status::success();
+}
 
 PythonFunction create_function(duckdb::Connection& connection, FunctionStatement text,
                                ExternalFunctions& functions) {
@@ -332,6 +386,18 @@ bool is_external_call(const duckdb::BoundFunctionExpression& call) {
   return call.Function().HasExtraFunctionInfo() &&
          dynamic_cast<const ExternalFunctionTag*>(&call.Function().GetExtraFunctionInfo()) !=
              nullptr;
+}
+
+std::function<ExternalFunctions::Call()> keyed_function_of(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
+    return {};
+  }
+  const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
+  if (!is_external_call(call)) {
+    return {};
+  }
+  return static_cast<const ExternalFunctionTag&>(call.Function().GetExtraFunctionInfo())
+      .instantiate;
 }
 
 }  // namespace quorate::stream::kernel

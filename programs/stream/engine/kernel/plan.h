@@ -3,11 +3,13 @@
 #pragma once
 
 #include <array>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
+#include "programs/stream/engine/kernel/functions.h"
 #include "programs/stream/engine/kernel/program.h"
 #include "programs/stream/engine/kernel/row_codec.h"
 #include "programs/stream/flink/planner/text.h"
@@ -51,6 +53,7 @@ struct RowRetention {
 };
 
 struct PlanNode {
+  // Checkpoints contain the numbers of these kinds, so new ones must be appended.
   enum class Kind {
     kSource,        // all columns of a table
     kMap,           // filter and projection
@@ -65,13 +68,14 @@ struct PlanNode {
     kQuery,         // runs `query` per window; the windows of all inputs have the same size
     // The remaining kinds buffer rows and process them in micro-batches
     // (engine/operators/mini_batch.h).
-    kLimit,         // the first rows
-    kOver,          // OVER and ORDER BY, evaluated once the watermark has passed a row
-    kTotals,        // aggregation without a window
-    kPartitions,    // reruns `query` over all rows of each key that has changed
-    kUpdatingJoin,  // reruns a join for each key that has changed
-    kUpsert,        // reads a changelog: a row replaces the previous row with its key
-    kChanges,       // last node of a query that retracts rows: emits the net changes
+    kLimit,          // the first rows
+    kOver,           // OVER and ORDER BY, evaluated once the watermark has passed a row
+    kTotals,         // aggregation without a window
+    kPartitions,     // reruns `query` over all rows of each key that has changed
+    kUpdatingJoin,   // reruns a join for each key that has changed
+    kUpsert,         // reads a changelog: a row replaces the previous row with its key
+    kChanges,        // last node of a query that retracts rows: emits the net changes
+    kKeyedFunction,  // calls Python with state and timers for each key, in event-time order
   };
   Kind kind = Kind::kSource;
   std::vector<size_t> inputs;  // indexes into Plan::nodes
@@ -113,6 +117,8 @@ struct PlanNode {
   // For an ASOF join with a changelog table: a query that turns the stored changes into row
   // versions, at most one for each key and time. It expects the row number as an extra last column.
   std::shared_ptr<WindowQuery> versions_query;
+  // kLookup: the query has a volatile call, as of Python, whose cost no buffering can reduce.
+  bool is_volatile = false;
   std::vector<size_t> time_columns;  // kExpand: the columns that identify the window
 
   // ---- For the kinds from kLimit on
@@ -148,6 +154,7 @@ struct PlanNode {
   RowRetention retention;  // kOver: the earlier rows to keep
   uint64_t offset = 0;     // kLimit: OFFSET; the next field is LIMIT
   uint64_t limit = 0;
+  std::function<ExternalFunctions::Call()> start_function;  // kKeyedFunction
   // kChanges, kUnique: computes each row's key in the target table, as a string.
   std::optional<FilterProjectChain> sink_key;
 };

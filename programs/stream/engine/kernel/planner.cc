@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "programs/stream/engine/kernel/function_statement.h"
 #include "programs/stream/engine/kernel/rewrite.h"
 
 namespace quorate::stream::kernel {
@@ -75,6 +76,28 @@ bool is_null_time_filter(const LogicalOperator& op,
            return one->type == LOGICAL_DELIM_JOIN || one->type == LOGICAL_RECURSIVE_CTE ||
                   one->type == LOGICAL_MATERIALIZED_CTE;
          });
+}
+
+// Returns the call if the clause is nothing but the UNNEST of a keyed function's result, or null.
+const duckdb::BoundFunctionExpression* keyed_call_in(const LogicalOperator& op) {
+  if (op.type != LogicalOperatorType::LOGICAL_UNNEST || op.expressions.size() != 1) {
+    return nullptr;
+  }
+  const Expression& list = *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
+  return keyed_function_of(list) ? &list.Cast<duckdb::BoundFunctionExpression>() : nullptr;
+}
+
+void refuse_misplaced_keyed_calls(const LogicalOperator& op) {
+  const auto check = [allowed = keyed_call_in(op)](const duckdb::BoundFunctionExpression& call) {
+    if (&call != allowed && keyed_function_of(call)) {
+      throw duckdb::BinderException(kKeyedCallHint);
+    }
+  };
+  duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+      op, [&check](const duckdb::unique_ptr<Expression>* expression) {
+        duckdb::ExpressionIterator::VisitExpression<duckdb::BoundFunctionExpression>(**expression,
+                                                                                     check);
+      });
 }
 
 // Returns the columns of the PRIMARY KEY that the query does not use.
@@ -179,6 +202,7 @@ void Planner::check_supported(const LogicalOperator& op) const {
         "a query cannot contain the clause %s. Write it with SELECT, joins and ordinary views",
         duckdb::LogicalOperatorToString(op.type));
   }
+  refuse_misplaced_keyed_calls(op);
   for (const auto& child : op.children) {
     check_supported(*child);
   }
@@ -220,6 +244,9 @@ void Planner::plan_inputs(LogicalOperator& op) {
 }
 
 std::optional<Planner::NodeOutput> Planner::choose_node(LogicalOperator& op) {
+  if (const auto* const call = keyed_call_in(op)) {
+    return plan_keyed_function(op, *call);
+  }
   // `open` are the inputs of this clause that read a stream but have no streaming node yet.
   std::vector<LogicalOperator*> open = inputs_of(op);
   std::erase_if(open,

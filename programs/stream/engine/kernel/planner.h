@@ -246,6 +246,8 @@ class Planner {
   NodeOutput plan_partitions(duckdb::LogicalOperator& op, const Expressions& keys);
   NodeOutput plan_updating_join(duckdb::LogicalOperator& op);
   std::optional<NodeOutput> plan_over(duckdb::LogicalOperator& op);
+  NodeOutput plan_keyed_function(duckdb::LogicalOperator& unnest,
+                                 const duckdb::BoundFunctionExpression& call);
   std::optional<NodeOutput> limit(duckdb::LogicalLimit& op);
   void add_keyed_input(duckdb::LogicalOperator& op, const Expressions& keys, PlanNode& node);
   NodeOutput add_mini_batch_node(PlanNode node, NodeOutput result, duckdb::LogicalOperator& op);

@@ -12,6 +12,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "programs/stream/engine/kernel/function_statement.h"
 #include "programs/stream/engine/kernel/planner.h"
 #include "programs/stream/engine/kernel/rewrite.h"
 
@@ -201,6 +202,7 @@ Planner::NodeOutput Planner::plan_lookup(duckdb::LogicalOperator& op, const std:
   }
   nodes_.push_back(join_node(std::move(draft), bindings_of(output), text));
   nodes_.back().kind = PlanNode::Kind::kLookup;
+  nodes_.back().is_volatile = is_volatile(op);
   if (!output.is_updating() && op.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
     auto ordered_query = ordered_lookup_query(op);
     nodes_.back().ordered_query = std::move(ordered_query);
@@ -1237,6 +1239,52 @@ std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& o
     time_columns_.set(*column, time);
   }
   return output;
+}
+
+// A timer has no input row, so the node's output has only the event time and the function's value.
+Planner::NodeOutput Planner::plan_keyed_function(duckdb::LogicalOperator& unnest,
+                                                 const duckdb::BoundFunctionExpression& call) {
+  const auto input = outputs_.find(unnest.children[0].get());
+  const auto time = time_columns_.find_for_expression(*call.GetChildren()[0]);
+  if (input == outputs_.end() || input->second.is_updating() || !time ||
+      time->kind != TimeColumn::Kind::kEvent || path_.empty() ||
+      path_.back()->type != ClauseType::LOGICAL_PROJECTION) {
+    throw duckdb::BinderException(kKeyedCallHint);
+  }
+  const NodeOutput output{
+      0,
+      {call.GetChildren()[0]->Cast<duckdb::BoundColumnRefExpression>().Binding(),
+       unnest.GetColumnBindings().back()},
+      {duckdb::LogicalType::TIMESTAMP, unnest.types.back()}};
+  for (const auto& selected : path_.back()->expressions) {
+    duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
+        *selected, [&output](const duckdb::BoundColumnRefExpression& column) {
+          if (std::ranges::count(output.columns, column.Binding()) == 0) {
+            throw duckdb::BinderException(kKeyedCallHint);
+          }
+        });
+  }
+  expand_panes(input->second);
+  Expressions arguments;
+  for (const auto& argument : call.GetChildren()) {
+    arguments.push_back(resolve(*argument, input->second));
+  }
+  arguments.push_back(hash_of({}));
+  duckdb::vector<duckdb::LogicalType> types;
+  for (const auto& argument : arguments) {
+    types.push_back(argument->GetReturnType());
+  }
+  PlanNode node;
+  node.kind = PlanNode::Kind::kKeyedFunction;
+  node.text = "for each key " + call.ToString();
+  node.inputs = {add_map(input->second.node, {}, std::move(arguments), "arguments")};
+  node.windows = {{.column = 0}};
+  node.codecs = {codec_of(std::move(types))};
+  node.result = codec_of(output.types);
+  node.ttls = {ttl_of(node.inputs[0])};
+  node.start_function = keyed_function_of(call);
+  nodes_.push_back(std::move(node));
+  return {nodes_.size() - 1, output.columns, output.types};
 }
 
 std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& op) {

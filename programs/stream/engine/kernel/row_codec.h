@@ -28,6 +28,7 @@ class RowCodec {
                               const BatchVisitor& visit) const;
 
   [[nodiscard]] size_t columns() const;
+  [[nodiscard]] const Body& body() const { return *body_; }
 
  private:
   std::shared_ptr<const Body> body_;

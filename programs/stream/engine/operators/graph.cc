@@ -11,6 +11,7 @@
 #include "programs/stream/engine/kernel/plan.h"
 #include "programs/stream/engine/operators/aggregate.h"
 #include "programs/stream/engine/operators/join.h"
+#include "programs/stream/engine/operators/keyed_function.h"
 #include "programs/stream/engine/operators/operator.h"
 #include "programs/stream/engine/operators/ordered.h"
 #include "programs/stream/engine/operators/query.h"
@@ -119,6 +120,8 @@ std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time granu
       return std::make_unique<WindowQueryOperator>(node.query, node.windows);
     case kernel::PlanNode::Kind::kLimit: return std::make_unique<LimitOperator>(node);
     case kernel::PlanNode::Kind::kOver: return std::make_unique<OverOperator>(node);
+    case kernel::PlanNode::Kind::kKeyedFunction:
+      return std::make_unique<KeyedFunctionOperator>(node);
     case kernel::PlanNode::Kind::kTotals: return std::make_unique<RunningTotalsOperator>(node);
     case kernel::PlanNode::Kind::kPartitions: return std::make_unique<KeyRecomputeOperator>(node);
     case kernel::PlanNode::Kind::kUpdatingJoin: return std::make_unique<UpdatingJoinOperator>(node);

@@ -24,6 +24,9 @@ class OperatorGraph {
   // `source` must stay alive while this graph runs.
   void connect_output(Operator& source) const { operators_.back()->connect(source, 0); }
 
+  // Makes the operator of a plan node record its work as `step`.
+  void watch(size_t node, Activity::Step step) const { operators_[node]->watch(step); }
+
   // Returns the operator that receives the rows of a table, or null if the plan does not read it.
   [[nodiscard]] Operator* source(const std::string& table) const;
   [[nodiscard]] bool has_source() const { return !sources_.empty(); }

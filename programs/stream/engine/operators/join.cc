@@ -232,8 +232,8 @@ Status LookupOperator::push(size_t, Batch& batch) {
   } else {
     RETURN_IF_ERROR(keep(batch));
   }
-  const bool is_due =
-      rows_.front().count() >= kLookupRowsMax || std::chrono::steady_clock::now() >= next_;
+  const bool is_due = is_volatile_ || rows_.front().count() >= kLookupRowsMax ||
+                      std::chrono::steady_clock::now() >= next_;
   if (!is_due) {
     return Status::success();
   }

@@ -107,6 +107,7 @@ class LookupOperator final : public Operator {
   LookupOperator(const kernel::PlanNode& node, Time granularity)
       : Operator(1),
         is_ordered_(node.is_ordered),
+        is_volatile_(node.is_volatile),
         query_(is_ordered_ ? node.ordered_query : node.query),
         granularity_(granularity),
         rows_(query_->make_inputs()) {}
@@ -122,6 +123,7 @@ class LookupOperator final : public Operator {
   [[nodiscard]] Status run();
 
   const bool is_ordered_;
+  const bool is_volatile_;
   const std::shared_ptr<kernel::WindowQuery> query_;
   const Time granularity_;
   std::vector<kernel::RowBuffer> rows_;

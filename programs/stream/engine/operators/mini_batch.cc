@@ -152,7 +152,7 @@ Status MiniBatchOperator::run_mini_batch() {
   is_first_round_ = false;
   output_watermark_ = current_watermark();
   const auto end = Clock::now();
-  next_ = end + kRoundPauseFactor * (end - begin);
+  next_ = end + kRoundPauseFactor * (end - begin - per_row_time_);
   return Status::success();
 }
 

@@ -112,6 +112,8 @@ class MiniBatchOperator : public Operator {
   size_t rows_last_round_ = 0;
   bool is_first_round_ = true;                    // no round has run in this process yet
   Time output_watermark_ = kernel::kBeginOfTime;  // watermark at the last round
+  // The part of the last round that larger rounds would not save, and that causes no pause.
+  std::chrono::nanoseconds per_row_time_ = {};
 
  private:
   using Clock = std::chrono::steady_clock;

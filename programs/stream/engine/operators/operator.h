@@ -20,6 +20,7 @@
 #include "base/codec.h"
 #include "base/status.h"
 #include "programs/stream/engine/kernel/program.h"
+#include "programs/stream/engine/stall_detector.h"
 
 namespace quorate::stream {
 
@@ -111,6 +112,10 @@ class Operator {
   // Connects this operator's output to an input of `next`. `next` must outlive this operator.
   void connect(Operator& next, size_t input) { next_.emplace_back(&next, input); }
 
+  // Makes the operator record its work as `step`, so that a stall can be attributed to it.
+  void watch(Activity::Step step) { step_ = step; }
+  [[nodiscard]] const Activity::Step& step() const { return step_; }
+
   [[nodiscard]] virtual Status push(size_t input, Batch& batch) = 0;
   // Calls push(), and adds the row count and the time spent to the operator's load metrics.
   [[nodiscard]] Status receive(size_t input, Batch& batch);
@@ -178,7 +183,7 @@ class Operator {
   template <class Call>
   [[nodiscard]] Status measured(const Call& call) {
     const auto begin = std::chrono::steady_clock::now();
-    Status status = call();
+    Status status = step_.run(call);
     stats_.time += std::chrono::steady_clock::now() - begin;
     return status;
   }
@@ -212,6 +217,7 @@ class Operator {
   std::vector<Time> input_watermarks_;  // watermark of each input
   Time now_ = kernel::kBeginOfTime;
   OperatorStats stats_;
+  Activity::Step step_;
   std::vector<std::pair<Operator*, size_t>> next_;
 };
 

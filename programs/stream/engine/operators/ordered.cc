@@ -6,17 +6,17 @@
 namespace quorate::stream {
 namespace {
 
-// OverOperator stores each row with a prefix: the event time at which the row can be emitted.
+// EventTimeOperator stores each row with a prefix: the event time at which the row can be emitted.
 Time time_of_record(std::string_view record) { return static_cast<Time>(Reader(record).u64()); }
 
-void list_rows(std::string_view records, std::vector<std::string_view>& rows) {
+}  // namespace
+
+void EventTimeOperator::list_rows(std::string_view records, Rows& rows) {
   for_each_record(
       records, [&rows](std::string_view record) { rows.push_back(record.substr(sizeof(Time))); });
 }
 
-}  // namespace
-
-Status OverOperator::push(size_t, Batch& batch) {
+Status EventTimeOperator::push(size_t, Batch& batch) {
   const kernel::RowCodec& codec = node_.codecs[0];
   const std::vector<uint64_t> hashes = kernel::column_numbers(batch, codec.columns() - 1);
   const std::vector<Time> times = batch.times(node_.windows[0].column);
@@ -78,17 +78,25 @@ Status OverOperator::process_round() {
   return Status::success();
 }
 
-Status OverOperator::export_rows(size_t, const ExportRowsCallback& visit) {
+Status OverOperator::export_rows(size_t input, const ExportRowsCallback& visit) {
+  RETURN_IF_ERROR(export_store(stored_[0], visit));
+  return EventTimeOperator::export_rows(input, visit);
+}
+
+Status EventTimeOperator::export_rows(size_t, const ExportRowsCallback& visit) {
+  return export_store(pending_[0], visit);
+}
+
+Status EventTimeOperator::export_store(const KeyedRecordStore& store,
+                                       const ExportRowsCallback& visit) const {
   Rows rows;
-  for (const KeyedRecordStore* const partitions : {&stored_[0], &pending_[0]}) {
-    for (const auto& [hash, partition] : partitions->all()) {
-      list_rows(partition.records, rows);
-    }
+  for (const auto& [hash, partition] : store.all()) {
+    list_rows(partition.records, rows);
   }
   return node_.codecs[0].decode(rows, visit);
 }
 
-std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
+std::string EventTimeOperator::take_ready(uint64_t hash, std::string_view records) {
   Rows ready;
   std::string not_ready;
   for_each_record(records, [&](std::string_view record) {

@@ -9,19 +9,33 @@
 
 namespace quorate::stream {
 
-// OverOperator implements window functions and ORDER BY in event time. It buffers each row until
-// the watermark passes the row's time. Then it runs the query over that row, with earlier rows of
-// the same key as context. A row that arrives behind the watermark is counted as late.
-class OverOperator final : public MiniBatchOperator {
+// EventTimeOperator: buffers each row until the watermark passes the row's time. A row that arrives
+// behind the watermark is counted as late.
+class EventTimeOperator : public MiniBatchOperator {
  public:
-  explicit OverOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
+  [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
+
+ protected:
+  explicit EventTimeOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
+
+  // Adds the rows of these records to the list. A record is a row with its time as a prefix.
+  static void list_rows(std::string_view records, Rows& rows);
+  // Returns the records that the watermark has passed, sorted by time. The rest stay buffered.
+  [[nodiscard]] std::string take_ready(uint64_t hash, std::string_view records);
+  [[nodiscard]] Status export_store(const KeyedRecordStore& store,
+                                    const ExportRowsCallback& visit) const;
+};
+
+// OverOperator implements window functions and ORDER BY in event time. It runs the query over the
+// rows that the watermark has passed, with earlier rows of the same key as context.
+class OverOperator final : public EventTimeOperator {
+ public:
+  explicit OverOperator(const kernel::PlanNode& node) : EventTimeOperator(node) {}
   [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
 
  private:
   [[nodiscard]] Status process_round() override;
-  // Returns the records that the watermark has passed, sorted by time. The rest stay buffered.
-  [[nodiscard]] std::string take_ready(uint64_t hash, std::string_view records);
   // Returns the rows that must be kept because the window functions of future rows, such as LAG(),
   // may read them.
   [[nodiscard]] std::string rows_to_retain(std::string_view records) const;

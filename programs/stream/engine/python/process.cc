@@ -10,6 +10,7 @@
 #include <csignal>
 #include <cstring>
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
@@ -17,18 +18,12 @@
 namespace quorate::stream {
 namespace {
 
-// The default time limit for a Python function to process one batch of rows. Loading the function
-// and its imports always gets at least this long, even if the user sets a shorter timeout.
+// The default time limit for one Python function call. Loading the function and its imports always
+// gets at least this long, even if the user sets a shorter timeout.
 constexpr std::chrono::seconds kFunctionTimeout(60);
 constexpr uint64_t kResponseBytesMax = 1 << 30;
-
-std::string option_of(const kernel::PythonFunction& function, const std::string& name) {
-  const auto found = function.options.find(name);
-  if (found == function.options.end()) {
-    return "";
-  }
-  return found->second;
-}
+// Each concurrent call needs a thread, and a batch has rows for only a few rounds of this many.
+constexpr size_t kConcurrencyMax = 1'000;
 
 // Returns the environment variables that Python needs. Others are withheld, as they may be secrets.
 system::Environment child_environment() {
@@ -44,37 +39,83 @@ system::Environment child_environment() {
 }
 
 std::string label_of(const kernel::PythonFunction& function) {
-  const std::string step = option_of(function, "step");
+  const std::string step = function.option("step");
   return step.empty() ? "the function " + function.name : "the step " + step;
+}
+
+bool is_valid_option(const std::string& name, const std::string& value) {
+  uint32_t number = 0;
+  const bool is_positive = parse_whole_number(value, number) && number > 0;
+  return (name == "on_error" && (value == "fail" || value == "skip" || value == "return")) ||
+         ((name == "batch" || name == "keyed") && (value == "true" || value == "false")) ||
+         ((name == "step" || name == "key") && is_utf8(value)) ||
+         (name == "timeout" && is_positive) ||
+         (name == "concurrency" && is_positive && number <= kConcurrencyMax);
+}
+
+// Returns the index of the parameter that the option `key` names, or else the number of parameters.
+size_t key_parameter_of(const kernel::PythonFunction& function) {
+  const auto found = std::ranges::find(function.parameters, lower_case(function.option("key")));
+  return static_cast<size_t>(found - function.parameters.begin());
+}
+
+// Returns an error message for options that do not work together, or "".
+std::string find_option_conflict(const kernel::PythonFunction& function) {
+  const bool is_concurrent = function.options.contains("concurrency");
+  if (is_concurrent + function.is_keyed() + (function.option("batch") == "true") > 1) {
+    return "only one of the options batch, concurrency and keyed can be used";
+  }
+  if (function.options.contains("key") &&
+      (!is_concurrent || key_parameter_of(function) == function.parameters.size())) {
+    return "the option key must name a parameter, and needs the option concurrency";
+  }
+  if (function.option("on_error") != "return") {
+    return "";
+  }
+  if (function.is_keyed() || !function.signature.starts_with(R"([["STRUCT",{"value":)") ||
+      function.signature.find(R"(,"error":["VARCHAR"]}])") == std::string::npos) {
+    return "on_error = 'return' needs RETURNS STRUCT(value TYPE, error VARCHAR), and a function "
+           "that is not keyed";
+  }
+  return "";
 }
 
 }  // namespace
 
 std::string definition_json(const kernel::PythonFunction& function) {
+  const auto flag = [](bool value) { return value ? "true" : "false"; };
+  const std::string key =
+      function.options.contains("key") ? std::to_string(key_parameter_of(function)) : "null";
   return "{\"name\":" + json_string(function.name) + ",\"signature\":" + function.signature +
          ",\"label\":" + json_string(label_of(function)) +
          ",\"source\":" + json_string(function.source) +
          ",\"script\":" + json_string(escape_if_binary(function.script)) +
          ",\"line\":" + std::to_string(function.line) +
-         ",\"skips\":" + (option_of(function, "on_error") == "skip" ? "true" : "false") +
-         ",\"is_step\":" + (function.options.contains("step") ? "true" : "false") +
-         ",\"takes_lists\":" + (option_of(function, "batch") == "true" ? "true" : "false") + "}";
+         ",\"on_error\":" + json_string(function.option("on_error")) +
+         ",\"concurrency\":" + std::to_string(concurrency_of(function)) + ",\"key\":" + key +
+         ",\"is_keyed\":" + flag(function.is_keyed()) +
+         ",\"is_step\":" + flag(function.options.contains("step")) +
+         ",\"takes_lists\":" + flag(function.option("batch") == "true") + "}";
+}
+
+size_t concurrency_of(const kernel::PythonFunction& function) {
+  size_t concurrency = 0;
+  return parse_whole_number(function.option("concurrency"), concurrency) ? concurrency : 1;
 }
 
 Status PythonProcess::check(const kernel::PythonFunction& function) {
   for (const auto& [name, value] : function.options) {
-    uint32_t seconds = 0;
-    const bool is_valid = (name == "on_error" && (value == "fail" || value == "skip")) ||
-                          (name == "batch" && (value == "true" || value == "false")) ||
-                          (name == "step" && is_utf8(value)) ||
-                          (name == "timeout" && parse_whole_number(value, seconds) && seconds > 0);
-    if (!is_valid) {
-      return Status(
-          Code::kInvalidArgument,
-          "invalid option " + name + " = '" + value +
-              "'. The options are on_error ('fail' or 'skip'), batch (true or false), and "
-              "timeout (a number of seconds)");
+    if (!is_valid_option(name, value)) {
+      return Status(Code::kInvalidArgument,
+                    "invalid option " + name + " = '" + value +
+                        "'. The options are on_error ('fail', 'skip' or 'return'), batch and keyed "
+                        "(true or false), concurrency (1 to " +
+                        std::to_string(kConcurrencyMax) +
+                        "), key (a parameter), and timeout (a number of seconds)");
     }
+  }
+  if (const std::string conflict = find_option_conflict(function); !conflict.empty()) {
+    return Status(Code::kInvalidArgument, conflict);
   }
   if (!is_utf8(function.source)) {
     return Status(Code::kInvalidArgument, "the source is not UTF-8");
@@ -82,10 +123,13 @@ Status PythonProcess::check(const kernel::PythonFunction& function) {
   return Status::success();
 }
 
-PythonProcess::PythonProcess(std::string program, kernel::PythonFunction function)
-    : program_(std::move(program)), function_(std::move(function)) {
+PythonProcess::PythonProcess(std::string program, kernel::PythonFunction function,
+                             Activity& activity)
+    : program_(std::move(program)),
+      function_(std::move(function)),
+      step_(activity.add_step(label_of(function_))) {
   uint32_t seconds = 0;
-  if (parse_whole_number(option_of(function_, "timeout"), seconds)) {
+  if (parse_whole_number(function_.option("timeout"), seconds)) {
     timeout_ = std::chrono::seconds(seconds);
   } else {
     timeout_ = kFunctionTimeout;
@@ -113,7 +157,7 @@ Status PythonProcess::start() {
 
 Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
   const std::lock_guard lock(mutex_);
-  RETURN_IF_ERROR(start());
+  ASSERT(child_.pid() != 0);
   return exchange(arguments, timeout_);
 }
 
@@ -141,20 +185,9 @@ Status PythonProcess::spawn() {
 
 Result<PythonProcess::Answer> PythonProcess::exchange(std::string_view request,
                                                       std::chrono::seconds timeout) {
-  const Clock::time_point deadline = Clock::now() + timeout;
-  std::string bytes;
-  Writer(bytes).u64(request.size());
-  bytes += request;
-  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLOUT, deadline));
-  RETURN_IF_ERROR(transfer(bytes.data(), sizeof(uint64_t), POLLIN, deadline));
-  const uint64_t size = Reader(bytes).u64();
-  if (size > kResponseBytesMax) {
-    stop();
-    return make_error(Code::kTooLarge, "has returned more than 1 GiB for one batch");
-  }
-  bytes.resize(size);
-  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLIN, deadline));
-  Reader reader(bytes);
+  const auto response = step_.run([&] { return await_response(request, timeout); });
+  RETURN_IF_ERROR(response);
+  Reader reader(*response);
   if (reader.u8() != 0) {
     return make_error(Code::kInvalidArgument, "has failed:\n" + escape_if_binary(reader.rest()));
   }
@@ -164,14 +197,35 @@ Result<PythonProcess::Answer> PythonProcess::exchange(std::string_view request,
   return answer;
 }
 
+Result<std::string> PythonProcess::await_response(std::string_view request,
+                                                  std::chrono::seconds timeout) {
+  std::string bytes;
+  Writer(bytes).u64(request.size());
+  bytes += request;
+  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLOUT, Clock::now() + timeout));
+  uint64_t size = 0;
+  while (size == 0) {
+    step_.record_progress();
+    RETURN_IF_ERROR(transfer(bytes.data(), sizeof(size), POLLIN, Clock::now() + timeout));
+    size = Reader(bytes).u64();
+  }
+  if (size > kResponseBytesMax) {
+    stop();
+    return make_error(Code::kTooLarge, "has returned more than 1 GiB for one batch");
+  }
+  bytes.resize(size);
+  RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLIN, Clock::now() + timeout));
+  return bytes;
+}
+
 Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::time_point deadline) {
   while (size > 0) {
     if (Clock::now() >= deadline) {
       stop();
-      return make_error(Code::kUnavailable,
-                        "has not returned in time, so its process was killed. If a batch of 2,048 "
-                        "rows needs more than " +
-                            std::to_string(timeout_.count()) + " s, add WITH (timeout = SECONDS)");
+      return make_error(
+          Code::kUnavailable,
+          "has not returned in time, so its process was killed. If one call needs more than " +
+              std::to_string(timeout_.count()) + " s, raise the option timeout");
     }
     pollfd poll_fd{socket_.get(), event, 0};
     (void)::poll(&poll_fd, 1, 100);

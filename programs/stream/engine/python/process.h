@@ -9,6 +9,9 @@
 //   failure:  1, traceback
 //   success:  0, number of failed calls u32, traceback length u32, traceback of the first failed
 //             call, result
+//
+// While the child works on a batch, it sends an empty message now and then if calls have returned.
+// The timeout starts again with each message, so it does not depend on the size of a batch.
 #pragma once
 
 #include <chrono>
@@ -18,6 +21,7 @@
 #include <utility>
 
 #include "programs/stream/engine/kernel/functions.h"
+#include "programs/stream/engine/stall_detector.h"
 #include "programs/system/descriptor.h"
 #include "programs/system/subprocess.h"
 
@@ -28,13 +32,17 @@ extern const char* const kFunctionProgram;  // quorate_function.py
 // Returns the JSON from which that program loads the function.
 [[nodiscard]] std::string definition_json(const kernel::PythonFunction& function);
 
+// Returns how many calls of the function may run at once. REQUIRES: its options are valid.
+[[nodiscard]] size_t concurrency_of(const kernel::PythonFunction& function);
+
 class PythonProcess {
  public:
   // Fails if an option of the function is unknown or has an invalid value.
   [[nodiscard]] static Status check(const kernel::PythonFunction& function);
 
   // `program` is the interpreter. If it is empty, Python is not allowed, and all calls fail.
-  PythonProcess(std::string program, kernel::PythonFunction function);
+  // The process records its work in `activity`, which must outlive it.
+  PythonProcess(std::string program, kernel::PythonFunction function, Activity& activity);
   PythonProcess(const PythonProcess&) = delete;
   PythonProcess& operator=(const PythonProcess&) = delete;
 
@@ -48,7 +56,7 @@ class PythonProcess {
     std::string traceback = {};
   };
   // A Python exception is reported as kInvalidArgument, since a retry would raise it again. A crash
-  // or a timeout is kUnavailable.
+  // or a timeout is kUnavailable. REQUIRES: start() has succeeded since the last such error.
   [[nodiscard]] Result<Answer> call(std::string_view arguments);
 
  private:
@@ -56,6 +64,9 @@ class PythonProcess {
 
   [[nodiscard]] Status spawn();
   [[nodiscard]] Result<Answer> exchange(std::string_view request, std::chrono::seconds timeout);
+  // Sends the request, and returns the next message that is not empty.
+  [[nodiscard]] Result<std::string> await_response(std::string_view request,
+                                                   std::chrono::seconds timeout);
   // Sends or receives all of these bytes. `event` is POLLOUT or POLLIN.
   [[nodiscard]] Status transfer(char* bytes, size_t size, short event, Clock::time_point deadline);
   // Kills the child, and returns its exit status.
@@ -64,6 +75,7 @@ class PythonProcess {
 
   const std::string program_;
   const kernel::PythonFunction function_;
+  const Activity::Step step_;
   std::chrono::seconds timeout_;
   // Serializes the calls of the Python function. They normally come from one thread, but a SQL
   // script can configure DuckDB to use several.

@@ -5,17 +5,23 @@ process.h describes the messages, and engine/kernel/functions.h the columns in t
 loads this program too, and uses FlinkFunction.
 """
 import array
+import collections
+import collections.abc
 import datetime
 import decimal
+import heapq
 import itertools
 import json
 import linecache
 import os
+import pickle
 import signal
 import socket
 import struct
 import sys
 import textwrap
+import threading
+import time
 import traceback
 import types
 import urllib.parse
@@ -24,6 +30,9 @@ import urllib.parse
 TRACEBACK_CHARACTERS = 3000
 ROW_CHARACTERS = 300
 GENERATOR_FLAG = 0x20
+BATCH_ROWS = 2048
+PROGRESS_SECONDS = 0.25
+END_OF_TIME = 2 ** 63 - 1
 
 NUMBERS = {"TINYINT": "b", "SMALLINT": "h", "INTEGER": "i", "BIGINT": "q", "UTINYINT": "B",
            "USMALLINT": "H", "UINTEGER": "I", "UBIGINT": "Q", "FLOAT": "f", "DOUBLE": "d"}
@@ -270,13 +279,36 @@ class Failed(Exception):
     """An error whose text is sent to the engine unchanged."""
 
 
+def text_of(error):
+    return str(error) if isinstance(error, Failed) else shown(error)
+
+
+def hashable(key):
+    """Returns a value that is equal for equal SQL values, and can be the key of a dict."""
+    if isinstance(key, dict):
+        return tuple(sorted([(repr(name), hashable(one)) for name, one in key.items()]))
+    if isinstance(key, list):
+        return tuple(map(hashable, key))
+    return key if key == key else (float, "NaN")
+
+
 class Function:
     def __init__(self, description):
         self.result, *self.parameters = map(column_of, description["signature"])
-        self.skips, self.takes_lists = description["skips"], description["takes_lists"]
-        self.is_step = description["is_step"]
-        self.failures, self.first_failure = 0, ""
-        self.call = function = self.load(description)
+        self.on_error = description["on_error"] or "fail"
+        self.takes_lists = description["takes_lists"]
+        self.is_step, self.key = description["is_step"], description["key"]
+        self.failures, self.first_failure, self.errors = 0, "", {}
+        # These change whenever a call returns. Appending to a list is cheaper than counting.
+        self.calls, self.values = 0, []
+        self.threads = None
+        if description["concurrency"] > 1:
+            import concurrent.futures
+            self.threads = concurrent.futures.ThreadPoolExecutor(description["concurrency"])
+        if self.on_error == "return":
+            self.result = self.result.fields["value"]
+        self.module = self.load(description)
+        self.call = function = self.module[description["name"]]
         self.detach = self.result.detach
         if getattr(getattr(function, "__code__", None), "co_flags", 0) & GENERATOR_FLAG:
             is_list = isinstance(self.result, Lists) and not self.takes_lists
@@ -286,7 +318,8 @@ class Function:
 
     @staticmethod
     def load(description):
-        """Compiles the function so that tracebacks show the line numbers of the script."""
+        """Runs the source so that tracebacks show the line numbers of the script, and returns its
+        global variables."""
         name, script = description["name"], description["script"]
         source = "\n" * (description["line"] - 1) + textwrap.dedent(description["source"])
         linecache.cache[script] = (len(source), None, source.splitlines(True), script)
@@ -294,35 +327,43 @@ class Function:
         exec(compile(source, script, "exec"), vars(module))
         if not callable(vars(module).get(name)):
             raise Failed(f"its source must define the function: def {name}(...)")
-        return vars(module)[name]
+        return vars(module)
+
+    def progress(self):
+        return self.calls, len(self.values)
 
     def respond(self, request):
-        source = Bytes(request)
-        count = source.numbers("I", 1)[0]
-        columns = [parameter.read(source, count) for parameter in self.parameters]
-        result = self.evaluate(columns, count)
+        self.failures, self.first_failure = 0, ""
+        result = self.execute(Bytes(request))
         first = self.first_failure.encode(errors="replace")
         return struct.pack("=BII", 0, self.failures, len(first)) + first + result
 
+    def read_arguments(self, source):
+        count = source.numbers("I", 1)[0]
+        return [parameter.read(source, count) for parameter in self.parameters], count
+
+    def execute(self, source):
+        return self.evaluate(*self.read_arguments(source))
+
     def evaluate(self, columns, count):
         """Returns the encoded results."""
-        self.failures, self.first_failure = 0, ""
+        self.failures, self.first_failure, self.errors = 0, "", {}
         values = self.call_lists(columns, count) if self.takes_lists else None
         if values is None:
-            values = self.call_rows(columns, count)
-        try:
-            return self.result.write(values)
-        except Exception:
-            return self.result.write([self.checked(value, columns, row)
-                                      for row, value in enumerate(values)])
+            values = (self.call_concurrently if self.threads else self.call_rows)(columns, count)
+        encoded = self.encode(self.result, values, lambda row: [one[row] for one in columns])
+        if self.on_error != "return":
+            return encoded
+        return b"\0" + encoded + Texts(False).write(list(map(self.errors.get, range(count))))
 
     def call_lists(self, columns, count):
-        """Calls the function with whole columns. With on_error = 'skip', a failure returns None,
+        """Calls the function with whole columns. Unless errors end the job, a failure returns None,
         and the caller retries row by row. The function then gets copies, which it may modify."""
+        retries = self.on_error != "fail"
         try:
-            return self.call_with(list(map(detached if self.skips else list, columns)), count)
+            return self.call_with(list(map(detached if retries else list, columns)), count)
         except Exception:
-            if self.skips:
+            if retries:
                 return None
             raise
 
@@ -341,35 +382,314 @@ class Function:
         call = call_one if self.takes_lists else self.call
         calls = map(call, *columns) if columns else itertools.starmap(call, [()] * count)
         calls = map(self.detach, calls) if self.detach else calls
-        values = []
+        values = self.values = []
         while len(values) < count:
             try:
                 values.extend(calls)  # keeps the values before an exception
                 if len(values) < count:
                     raise RuntimeError("the function raised StopIteration")
             except Exception as error:
-                self.fail(lambda: shown(error), columns, len(values))
+                self.fail(error, [column[len(values)] for column in columns], len(values))
                 values.append(None)
         return values
 
-    def checked(self, value, columns, row):
-        try:
-            self.result.write([value])
-            return value
-        except Exception as error:
-            wanted = "columns of the step" if self.is_step else "type after RETURNS"
-            return self.fail(lambda: f"its result {repr(value)[:ROW_CHARACTERS]} does not fit the "
-                                     f"{wanted}: {error}", columns, row)
+    def call_concurrently(self, columns, count):
+        """One thread makes all calls for a key, in the order of their rows."""
+        arguments = list(zip(*columns)) if columns else [()] * count
+        rows_by_key, values, errors = {}, [None] * count, {}
+        for row, given in enumerate(arguments):
+            key = row if self.key is None else hashable(given[self.key])
+            rows_by_key.setdefault(key, []).append(row)
 
-    def fail(self, describe, columns, row):
+        def call_in_order(rows):
+            for row in rows:
+                if errors and self.on_error == "fail":
+                    return
+                try:
+                    value = self.call(*arguments[row])
+                    values[row] = self.detach(value) if self.detach else value
+                except Exception as error:
+                    errors[row] = error
+                self.calls += 1
+
+        list(self.threads.map(call_in_order, rows_by_key.values()))
+        for row in sorted(errors):
+            self.fail(errors[row], arguments[row], row)
+        return values
+
+    def encode(self, column, values, arguments_of):
+        try:
+            return column.write(values)
+        except Exception:
+            pass
+        for row, value in enumerate(values):
+            try:
+                column.write([value])
+            except Exception as error:
+                wanted = "columns of the step" if self.is_step else "type after RETURNS"
+                self.fail(Failed(f"its result {repr(value)[:ROW_CHARACTERS]} does not fit the "
+                                 f"{wanted}: {error}"), arguments_of(row), row)
+                values[row] = None
+        return column.write(values)
+
+    def fail(self, error, arguments, row=None):
+        """Handles a failed call as the option on_error says."""
+        if self.on_error == "return":
+            text = str(error) if isinstance(error, Failed) else f"{type(error).__name__}: {error}"
+            self.errors[row] = text.encode(errors="replace").decode()
+            return
         self.failures += 1
         if self.failures == 1:
-            arguments = ", ".join(repr(column[row]) for column in columns)
-            self.first_failure = f"{describe()}\nThe arguments were: {arguments[:ROW_CHARACTERS]}"
-        if not self.skips:
+            listed = ", ".join(map(repr, arguments))[:ROW_CHARACTERS]
+            self.first_failure = f"{text_of(error)}\nThe arguments were: {listed}"
+        if self.on_error == "fail":
             raise Failed(self.first_failure + (
                 '\nTo drop such rows, create the job with on_error="skip"' if self.is_step else
                 "\nTo get NULL for such rows, create the function WITH (on_error = 'skip')"))
+
+
+class Entry:
+    """The unit in which the state of a keyed function is checkpointed: a value, a timer, or the
+    time of a key's last call. Entries are numbered in the order of their creation."""
+    __slots__ = ("number", "key", "kind", "name", "value")
+    VALUE, TIMER, LAST_CALL, DELETED = range(4)
+
+    def __init__(self, number, key, kind, name, value):
+        self.number, self.key, self.kind, self.name, self.value = number, key, kind, name, value
+
+    def encode(self):
+        try:
+            fields = b"" if self.kind == Entry.DELETED else pickle.dumps(
+                (self.number, self.key, self.kind, self.name, self.value), 4)
+        except Exception as error:
+            raise Failed(f"state[{self.name!r}] cannot be pickled: {error}") from None
+        # The odd factor keeps the ids unique, and spreads them over the engine's hash table.
+        return struct.pack("=QI", self.number * 0x9E3779B97F4A7C15 % 2 ** 64, len(fields)) + fields
+
+
+class KeyState(collections.abc.MutableMapping):
+    """The state of one key, which the function sees as a dict. A checkpoint needs only the entries
+    that were used, so the cost of a call does not depend on how many there are."""
+    __slots__ = ("store", "key", "entries", "timers", "last_call")
+    IMMUTABLE = frozenset((int, float, str, bytes, bool, type(None), datetime.datetime))
+
+    def __init__(self, store, key):
+        self.store, self.key, self.entries, self.timers, self.last_call = store, key, {}, {}, None
+
+    def __getitem__(self, name):
+        entry = self.entries[name]
+        if type(entry.value) not in self.IMMUTABLE:  # the function may modify it in place
+            self.store.changed[entry.number] = entry
+        return entry.value
+
+    def __setitem__(self, name, value):
+        entry = self.entries.get(name)
+        if entry is None:
+            entry = self.entries[name] = self.store.create(self.key, Entry.VALUE, name)
+        entry.value = value
+        self.store.changed[entry.number] = entry
+
+    def __delitem__(self, name):
+        self.store.delete(self.entries.pop(name))
+
+    def __contains__(self, name):
+        return name in self.entries
+
+    def __iter__(self):
+        return iter(self.entries)
+
+    def __len__(self):
+        return len(self.entries)
+
+    def __repr__(self):
+        return repr({name: entry.value for name, entry in self.entries.items()})
+
+    def clear(self):
+        while self.entries:
+            self.store.delete(self.entries.popitem()[1])
+
+
+class StateStore:
+    """The state and the timers of all keys. Times are microseconds since 1970."""
+
+    def __init__(self):
+        self.states = {}  # by hashable(key)
+        self.expiring = collections.OrderedDict()  # the keys without timers, by their last call
+        self.timers = []  # a heap of (time, number, entry), in which entries may be deleted
+        self.timer_count = 0  # those that are not deleted
+        self.changed = {}  # the entries for the next response, by number
+        self.next_number = 0
+
+    def create(self, key, kind, name):
+        entry = self.changed[self.next_number] = Entry(self.next_number, key, kind, name, None)
+        self.next_number += 1
+        return entry
+
+    def delete(self, entry):
+        entry.kind = Entry.DELETED
+        self.changed[entry.number] = entry
+
+    def state_of(self, key):
+        name = hashable(key)
+        if name not in self.states:
+            self.states[name] = KeyState(self, key)
+        return name, self.states[name]
+
+    def restore(self, entries):
+        for entry in sorted(entries, key=lambda one: one.number):
+            _, state = self.state_of(entry.key)
+            self.next_number = entry.number + 1
+            if entry.kind == Entry.VALUE:
+                state.entries[entry.name] = entry
+            elif entry.kind == Entry.TIMER:
+                self.add_timer(state, entry)
+            else:
+                state.last_call = entry
+        for name, state in sorted(self.states.items(), key=lambda one: one[1].last_call.value):
+            if not state.timers:
+                self.expiring[name] = state
+
+    def end_call(self, name, state, now):
+        self.expiring.pop(name, None)
+        if not state.entries and not state.timers:
+            return self.drop(name)
+        entry = state.last_call = state.last_call or self.create(state.key, Entry.LAST_CALL, None)
+        entry.value = now
+        self.changed[entry.number] = entry
+        if not state.timers:
+            self.expiring[name] = state
+
+    def drop(self, name):
+        state = self.states.pop(name)
+        state.clear()
+        if state.last_call:
+            self.delete(state.last_call)
+
+    def oldest_call(self):
+        return next(iter(self.expiring.values())).last_call.value if self.expiring else END_OF_TIME
+
+    def expire(self, before):
+        while self.oldest_call() < before:
+            self.drop(self.expiring.popitem(last=False)[0])
+
+    def add_timer(self, state, entry):
+        state.timers[entry.name] = entry
+        heapq.heappush(self.timers, (entry.name, entry.number, entry))
+        self.timer_count += 1
+
+    def delete_timer(self, state, due):
+        self.delete(state.timers.pop(due))
+        self.timer_count -= 1
+        if len(self.timers) > 2 * self.timer_count + 100:
+            self.timers = sorted(one for one in self.timers if one[2].kind == Entry.TIMER)
+
+    def next_timer(self):
+        """Returns the time of the first timer, which is then at the top of the heap."""
+        while self.timers and self.timers[0][2].kind == Entry.DELETED:
+            heapq.heappop(self.timers)
+        return self.timers[0][0] if self.timers else END_OF_TIME
+
+
+class Context:
+    """The last argument of a keyed function: `key`, `state`, `time`, and the timers of the key."""
+    __slots__ = ("key", "state", "_now", "_function")
+
+    def __init__(self, function):
+        self._function = function
+
+    def __repr__(self):
+        return f"<key {self.key!r} at {self.time}>"
+
+    @property
+    def time(self):
+        return EPOCH + MICROSECOND * self._now
+
+    def set_timer(self, when):
+        function, due = self._function, self._micros(when)
+        if function.on_timer is None:
+            raise Failed("set_timer() needs a function on_timer")
+        if due not in self.state.timers and not function.has_ended:
+            entry = function.store.create(self.state.key, Entry.TIMER, due)
+            function.store.add_timer(self.state, entry)
+
+    def cancel_timer(self, when):
+        if (due := self._micros(when)) in self.state.timers:
+            self._function.store.delete_timer(self.state, due)
+
+    @staticmethod
+    def _micros(when):
+        require([when], datetime.datetime)
+        return (when - (EPOCH if when.utcoffset() is None else ZONED_EPOCH)) // MICROSECOND
+
+
+class KeyedFunction(Function):
+    """A function with state and timers for each key (engine/operators/keyed_function.h)."""
+
+    def __init__(self, description):
+        super().__init__(description)
+        self.parameters[0] = Numbers("q")  # the event time
+        self.on_row, self.on_timer = self.module[description["name"]], self.module.get("on_timer")
+        self.store, self.context = StateStore(), Context(self)
+        self.now, self.ttl = -END_OF_TIME, 0
+        self.has_ended = False  # no row will follow, so timers must not set new ones for ever
+        self.results = []  # of the current request: (time, value, arguments)
+
+    def execute(self, source):
+        store, self.results = self.store, []
+        if source.take(1)[0] == 0:
+            store.restore(self.read_entries(source))
+        else:
+            self.process(source)
+        due = min(store.next_timer(), store.oldest_call() + self.ttl if self.ttl else END_OF_TIME)
+        parts = [struct.pack("=qI", due, len(store.changed))]
+        parts += map(Entry.encode, store.changed.values())
+        store.changed.clear()
+        for begin in range(0, len(self.results), BATCH_ROWS):
+            times, values, arguments = zip(*self.results[begin:begin + BATCH_ROWS])
+            parts += [struct.pack("=I", len(times)), Numbers("q").write(times),
+                      self.encode(self.result.element, list(values), arguments.__getitem__)]
+        return b"".join(parts)
+
+    def read_entries(self, source):
+        while source.at < len(source.view):
+            _, size = struct.unpack("=QI", source.take(12))
+            self.calls += 1
+            yield Entry(*pickle.loads(source.take(size)))
+
+    def process(self, source):
+        until, self.ttl = struct.unpack("=qq", source.take(16))
+        columns = self.read_arguments(source)[0] if source.at < len(source.view) else []
+        for now, key, *arguments in zip(*columns):
+            self.fire_timers(now)
+            self.invoke(self.on_row, now, key, arguments)
+        self.has_ended = until == END_OF_TIME
+        self.fire_timers(until)
+        if self.ttl:
+            self.store.expire(until - self.ttl)
+
+    def fire_timers(self, before):
+        store = self.store
+        while (due := store.next_timer()) < before:
+            if self.on_timer is None:
+                raise Failed("its state has timers, so it needs a function on_timer")
+            key = store.timers[0][2].key
+            store.delete_timer(store.state_of(key)[1], due)
+            # A timer that was set for the past fires at the time of the call that set it.
+            self.invoke(self.on_timer, max(due, self.now), key, ())
+
+    def invoke(self, function, now, key, arguments):
+        store, context, detach = self.store, self.context, self.result.element.detach
+        if self.ttl:
+            store.expire(now - self.ttl)
+        name, state = store.state_of(key)
+        context.key, context.state, context._now, self.now = detached(key), state, now, now
+        try:
+            self.results += [(now, detach(one) if detach else one, arguments)
+                             for one in function(*arguments, context) or ()]
+        except Exception as error:
+            self.fail(error, (*arguments, context))
+        store.end_call(name, state, now)
+        self.calls += 1
 
 
 def unpack(text, readers):
@@ -447,7 +767,7 @@ class FlinkFunction:
         try:
             return call(argument)
         except BaseException as error:  # also sys.exit()
-            text = str(error) if isinstance(error, Failed) else shown(error)
+            text = text_of(error)
         raise Failed(f"{self.label} has failed:\n{text}")
 
 
@@ -482,23 +802,53 @@ def confine():
         os.close(ruleset)
 
 
+class Connection:
+    """The socket to the engine (process.h)."""
+
+    def __init__(self):
+        os.set_inheritable(3, False)
+        self.socket = socket.socket(fileno=3)
+        self.requests = self.socket.makefile("rb")
+        self.lock = threading.Lock()
+        self.is_awaited = False  # the engine waits for a response
+
+    def receive(self):
+        head = self.requests.read(8)
+        self.is_awaited = True
+        return head and self.requests.read(struct.unpack("Q", head)[0])
+
+    def respond(self, response):
+        with self.lock:
+            self.is_awaited = False
+            self.socket.sendall(struct.pack("Q", len(response)) + response)
+
+    def report_progress(self, function):
+        """Runs on a thread of its own."""
+        last = None
+        while True:
+            time.sleep(PROGRESS_SECONDS)
+            with self.lock:
+                if self.is_awaited and function.progress() != last:
+                    self.socket.sendall(bytes(8))
+                last = function.progress()
+
+
 def main():
     confine()
-    os.set_inheritable(3, False)
-    engine = socket.socket(fileno=3)
-    requests = engine.makefile("rb")
-    function = None
-    while head := requests.read(8):
-        request = requests.read(struct.unpack("Q", head)[0])
+    engine, function = Connection(), None
+    while request := engine.receive():
         try:
             if function is None:
-                function, response = Function(json.loads(request)), bytes(9)
+                description = json.loads(request)
+                function = (KeyedFunction if description["is_keyed"] else Function)(description)
+                threading.Thread(target=engine.report_progress, args=[function],
+                                 daemon=True).start()
+                response = bytes(9)
             else:
                 response = function.respond(request)
         except BaseException as error:  # also sys.exit()
-            text = str(error) if isinstance(error, Failed) else shown(error)
-            response = b"\1" + text.encode(errors="replace")
-        engine.sendall(struct.pack("Q", len(response)) + response)
+            response = b"\1" + text_of(error).encode(errors="replace")
+        engine.respond(response)
 
 
 if __name__ == "__main__":
