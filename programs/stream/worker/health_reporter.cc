@@ -40,8 +40,14 @@ void HealthReporter::report() {
   if (health == reported_) {
     return;
   }
-  const verbs::ReportHealth request = {assignment_.worker.name, assignment_.worker.pool,
-                                       assignment_.job, Token(assignment_.token), health};
+  const verbs::ReportHealth request = {.worker = assignment_.worker.name,
+                                       .pool = assignment_.worker.pool,
+                                       .job = assignment_.job,
+                                       .token = Token(assignment_.token),
+                                       .stalled_on = health.stalled_on,
+                                       .latency_p50 = health.latency_p50,
+                                       .latency_p95 = health.latency_p95,
+                                       .latency_p99 = health.latency_p99};
   reported_.reset();
   if (send_request(client_, request).wait().ok()) {
     stalled_on_ = stalled_on;

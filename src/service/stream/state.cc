@@ -574,7 +574,7 @@ void State::save_report(const PoolScopedName& job, const CommitCheckpoint& comma
 Answer State::run(const ReportHealth& command, const ApplyContext&) {
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
-  job.health = command.health;
+  job.health = {command.stalled_on, command.latency_p50, command.latency_p95, command.latency_p99};
   save({command.pool, command.job}, job);
   return JobEndResult{JobState::kRunning};
 }

@@ -80,8 +80,8 @@ class StreamScript final : public MachineScript<State> {
       return ReportHealth{.worker = line.arg(0),
                           .job = line.arg(1),
                           .token = Token(testing::parse_number(line.arg(2))),
-                          .health = {.stalled_on = text_of(line, "stalled_on"),
-                                     .latency_p99 = duration_of(line, "p99", Duration())}};
+                          .stalled_on = text_of(line, "stalled_on"),
+                          .latency_p99 = duration_of(line, "p99", Duration())};
     }
     if (line.verb == "end") {
       for (size_t at = 0; at < kNamesOf<AttemptOutcome>.size(); ++at) {
@@ -225,7 +225,7 @@ class StreamScript final : public MachineScript<State> {
 };
 
 TEST(stream_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(7'512, [] {
+  state::expect_steps(8'150, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<StreamScript>(); });
   });
 }

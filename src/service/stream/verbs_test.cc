@@ -58,7 +58,8 @@ std::vector<GoldenEncoding<Command>> commands() {
       {Leave{"w", "p"}, "0701770170"},
       {RunDue{kAt, {{"s", kSecond}}}, "086300000000000000010173c0843d"},
       {Rescale{"j", 4, "p"}, "09016a040170"},
-      {ReportHealth{"w", "p", "j", Token(3), kHealth}, "0a01770170016a030173010203"},
+      {ReportHealth{"w", "p", "j", Token(3), "s", kSecond, {}, Duration::micros(3)},
+       "0a01770170016a030173c0843d0003"},
   };
 }
 

@@ -220,16 +220,19 @@ struct ReportHealth {
   std::string_view pool = kDefaultPool;
   std::string_view job = {};
   Token token = {};
-  JobHealth health = {};
+  std::string_view stalled_on = {};
+  Duration latency_p50 = {};
+  Duration latency_p95 = {};
+  Duration latency_p99 = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
     io("job", self.job, kTakenJob);
     io("token", self.token, kToken);
-    io("stalled_on", self.health.stalled_on, kStalledOn);
-    io("latency_p50", self.health.latency_p50, kLatency);
-    io("latency_p95", self.health.latency_p95, kLatency);
-    io("latency_p99", self.health.latency_p99, kLatency);
+    io("stalled_on", self.stalled_on, kStalledOn);
+    io("latency_p50", self.latency_p50, kLatency);
+    io("latency_p95", self.latency_p95, kLatency);
+    io("latency_p99", self.latency_p99, kLatency);
   }
   bool operator==(const ReportHealth&) const = default;
 };
