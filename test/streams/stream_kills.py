@@ -139,7 +139,7 @@ def kill_worker(cluster, workers, chance):
 
 def kill_leader(cluster):
     """Kills the leader of the group that stores the job."""
-    answer = cluster.running()[0].client().get("/jobs/bids/status")
+    answer = cluster.running()[0].client().insist("GET", "/v1/jobs/bids")
     leader = cluster.leader(int(answer.headers["Quorate-Group"]))
     leader.kill()
     time.sleep(0.5)

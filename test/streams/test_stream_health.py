@@ -41,7 +41,7 @@ def test_a_stalled_job_names_the_step_that_it_waits_for(tmp_path, directory):
             assert "stalled_on" not in wait_for(cluster, job, "finished")
 
 
-def test_the_latency_of_a_record_includes_the_time_that_it_waited_in_its_source(tmp_path, directory):
+def test_the_latency_of_a_record_includes_its_wait_in_the_source(tmp_path, directory):
     """The ids of the entries say that nine were sent an hour ago, and one ten hours ago."""
     with Cluster(directory, count=1, settings=STEADY) as cluster, \
             Workers(cluster.start(), tmp_path) as workers, \
