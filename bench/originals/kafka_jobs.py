@@ -13,9 +13,9 @@ import flink
 import measure as stream_bench
 import pipeline
 from cluster import Cluster
+from e_loads import fill_backlog, submit, sum_of
 from kafka_broker import Broker
-from quorate import streams
-from test_stream_cluster import Workers, status, wait_until
+from test_stream_cluster import Workers, status
 
 RATE = pipeline.EVENTS_PER_SECOND
 KEYS, WINDOW_SECONDS = 100, 10  # as in e_jobs.stateful
@@ -30,21 +30,9 @@ def percentiles(name, delays):
     return {f"{name}_p{part}": delays[len(delays) * part // 100] for part in (50, 95, 99)}
 
 
-def sum_of(brokers, topic, count):
-    rows = itertools.islice(pipeline.messages_of(brokers, topic), count)
-    return sum(row.get("total", row.get("value")) for row in rows)
-
-
 def measure_rates(broker, pool, directory, count):
     """Each job reads a backlog. The times include the start of the engine and of Python."""
-    broker.create("backlog")
-    producer = pipeline.producer_of(broker.address)
-    for number in range(count):
-        producer.produce("backlog", json.dumps(
-            {"id": number, "value": number, "timestamp": number * 1000 // RATE}))
-        if number % 50_000 == 0:
-            producer.flush()
-    producer.flush()
+    fill_backlog(broker, count)
     kept = sum(number for number in range(count) if number % 10)
     figures, windows = {}, count // RATE // WINDOW_SECONDS
     for name, rows, total in (("simple", count * 9 // 10, 2 * kept),
@@ -99,22 +87,6 @@ def receive_windows(brokers, begin, windows):
         delays.append((time.time() - begin - seconds) * 1000)
         assert row["total"] == min(seconds, WINDOW_SECONDS) * RATE // KEYS, row
     return delays
-
-
-def submit(cluster, broker, name, delivery="at_least_once", runner=None):
-    """The records of the stateless jobs are those of pipeline.py, with their due time."""
-    broker.create(f"{name}_in")
-    broker.create(f"{name}_out")
-    source, sink = e_jobs.tables_of(broker.address, f"{name}_in", f"{name}_out", delivery)
-    if name == "stateful":
-        job = e_jobs.job_of(name, source, sink)
-    else:
-        job = streams.Job(name)
-        rows = job.source("records", {"id": int, "value": int, "due": int}, **source)
-        e_jobs.simple(rows).sink("result", **sink)
-    submitted = e_jobs.submit(job, f"127.0.0.1:{cluster.nodes[1].http}", runner)
-    wait_until(lambda: status(cluster, name).get("checkpoint", 0) > bool(runner), 600)
-    return submitted
 
 
 def delays_by_isolation(broker, pool, name, seconds, load=(RATE, pipeline.WARM_UP_SECONDS)):

@@ -264,7 +264,7 @@ E = {
         Row("bare consumer and producer, without Quorate", "kafka_bare_p{}")]),
     "e-exact": Table("map and filter, exactly once, ms", named("p{}", 50, 95, 99), [
         Row("a consumer that does not wait for commits, like E's", "kafka_exact_uncommitted_p{}",
-            (12, 28, 45), cause="a row is sent only after its checkpoint"),
+            (12, 28, 45), cause="by default, a row is sent only after its checkpoint"),
         Row("a consumer that reads only committed rows", "kafka_exact_committed_p{}")]),
     "e-flink": Table("map and filter in Flink, ms", named("p{}", 50, 95, 99), [
         Row("at least once", "flink_at_least_once_uncommitted_p{}"),
@@ -272,7 +272,7 @@ E = {
         Row("exactly once, only committed rows", "flink_exactly_once_committed_p{}")]),
     "e-rate": Table("records", named("{}", "simple", "stateful", "chained"), [
         Row("a second", "kafka_{}_rate", (45_000, 30_000, 100_000), HIGHER,
-            "the broker, the engine and Python share the cores"),
+            "measured while the Kafka source still paused on a backlog"),
         Row("per processor second", "kafka_{}_per_cpu", (50_000, 50_000, 50_000), HIGHER,
             "Python handles each record, and the time includes the start")]),
     "e-failures": Table("seconds", ONE, [

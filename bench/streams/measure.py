@@ -21,13 +21,15 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 sys.path[:0] = [str(ROOT / folder)
-                for folder in ("bench/streams", "test/support", "test/streams", "clients/python")]
+                for folder in ("bench/streams", "examples", "test/support", "test/streams",
+                               "clients/python")]
 
 import flink  # noqa: E402
 import kafka_broker  # noqa: E402
 import pipeline  # noqa: E402
 import pytest  # noqa: E402
 import redis  # noqa: E402
+import slow_paths  # noqa: E402
 from cluster import SETTINGS, STEADY, Cluster  # noqa: E402
 from quorate import Queue, streams  # noqa: E402
 from test_stream_cluster import Workers, quorate, status, wait_until  # noqa: E402
@@ -114,7 +116,7 @@ class Report:
             sys.exit(f"bench: FAILED: {name}: {found} {things}, but {expected} were expected")
         if not self.wants(name):
             return
-        lower = unit != RATE
+        lower = unit not in (RATE, "rows/s", "speedup")
         ok = bar is None or (value <= bar if lower else value >= bar)
         sign = "" if bar is None else "<=" if lower else ">="
         figure_of = f"{value:,.0f}" if value >= 1000 else f"{value:.3g}"
@@ -412,6 +414,23 @@ def measure_start(report, directory, times):
                proof=("right results", right, times))
 
 
+def measure_slow_paths(report, directory, options):
+    if report.wants("keyed_rate", "keyed_history"):
+        slow_paths.measure_history(report, directory, 300_000, 1 if options.quick else 3)
+    if report.wants("concurrent_calls"):
+        slow_paths.measure_concurrency(report, directory, 10_000 if options.quick else 30_000)
+    backlog = report.wants("backlog_chained_old", "backlog_sql_old")
+    eager = report.wants("eager_p50_ratio", "eager_p99_ratio")
+    if not backlog and not eager:
+        return
+    with kafka_broker.Broker(directory / "slow_paths") as broker:
+        if backlog:
+            slow_paths.measure_backlog(report, directory, broker,
+                                       200_000 if options.quick else 2_000_000, options.old)
+        if eager:
+            slow_paths.measure_eager_delivery(report, directory, broker, 2 if options.quick else 8)
+
+
 def measure_all(report, directory, options):
     def sized(full, quick, smallest):
         return smallest if options.smallest else quick if options.quick else full
@@ -431,13 +450,15 @@ def measure_all(report, directory, options):
         measure_python(report, directory, events)
     if report.wants("fresh_p99", "fresh_fast_p99"):
         measure_freshness(report, directory, sized(2_000, 500, 4))
-    if not options.smallest and report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0",
-                                             "flink_q5", "flink_sum", "pipeline_p99",
-                                             "pipeline_bare_p99", "pipeline_ratio"):
-        try:
+    if options.smallest:
+        return
+    try:
+        measure_slow_paths(report, directory, options)
+        if report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0", "flink_q5", "flink_sum",
+                        "pipeline_p99", "pipeline_bare_p99", "pipeline_ratio"):
             measure_kafka(report, directory, events, options)
-        except pytest.skip.Exception as lack:
-            print(f"Kafka is not measured: {lack}")
+    except pytest.skip.Exception as lack:
+        print(f"Kafka is not measured: {lack}")
 
 
 def main():
@@ -450,7 +471,7 @@ def main():
     parser.add_argument("--runs", type=int, default=1,
                         help="number of runs of Nexmark from Kafka, in Quorate and in Flink")
     parser.add_argument("--old", type=os.path.abspath, metavar="PROGRAM",
-                        help="another quorate-stream, which runs Nexmark from Kafka by turns")
+                        help="another quorate-stream, which runs the jobs that read Kafka by turns")
     parser.add_argument("--json", metavar="FILE", help="also write the results to FILE")
     parser.add_argument("--dir", type=os.path.abspath, help="parent folder for the data")
     options = parser.parse_args()

@@ -44,7 +44,8 @@ def messages_of(brokers, topic, isolation="read_committed"):
     import confluent_kafka  # pylint: disable=import-outside-toplevel
     consumer = confluent_kafka.Consumer({"bootstrap.servers": brokers, "group.id": topic,
                                          "isolation.level": isolation,
-                                         "enable.auto.commit": False, "socket.nagle.disable": True})
+                                         "enable.auto.commit": False, "socket.nagle.disable": True,
+                                         "fetch.queue.backoff.ms": 10})
     consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
     while True:
         # Waits for one message, and then takes all that have arrived.
