@@ -1080,6 +1080,8 @@ constexpr auto kCollectInterval = std::chrono::milliseconds(20);
 // Backpressure: a reader thread pauses once it has read this many rows that the main job has not
 // collected, for example because the job is blocked by a sink.
 constexpr uint64_t kRowsAheadMax = 1'000'000;
+// The main job pauses for as long as its last round took, but that round may have been stalled.
+constexpr auto kCollectPauseMax = std::chrono::seconds(1);
 
 }  // namespace
 
@@ -1222,9 +1224,9 @@ Status Job::read_in_parallel() {
     if (checkpointer_) {
       RETURN_IF_ERROR(maybe_checkpoint(false));
     }
-    const auto elapsed = std::chrono::steady_clock::now() - begin;
-    std::this_thread::sleep_until(
-        begin + std::max<std::chrono::nanoseconds>(kCollectInterval, 2 * elapsed));
+    const auto end = std::chrono::steady_clock::now();
+    const auto pause = std::min<std::chrono::nanoseconds>(end - begin, kCollectPauseMax);
+    std::this_thread::sleep_until(std::max(begin + kCollectInterval, end + pause));
   }
 }
 
