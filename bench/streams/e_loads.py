@@ -14,7 +14,8 @@ def fill_backlog(broker, count):
     producer = pipeline.producer_of(broker.address)
     for number in range(count):
         millis = number * 1000 // pipeline.EVENTS_PER_SECOND
-        producer.produce("backlog", json.dumps({"id": number, "value": number, "timestamp": millis}))
+        record = {"id": number, "value": number, "timestamp": millis}
+        producer.produce("backlog", json.dumps(record))
         if number % 50_000 == 0:
             producer.flush()
     producer.flush()
