@@ -66,7 +66,7 @@ def test_the_latency_of_a_record_includes_its_wait_in_the_source(tmp_path, direc
 
 
 def test_a_worker_of_a_local_cluster_needs_no_option_for_a_large_state(tmp_path, directory):
-    with Cluster(directory, count=1, settings=STEADY) as cluster, \
+    with Cluster(directory, count=1, settings={**STEADY, "cluster.partitions": 1}) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
         workers.start()
         submit(cluster, tmp_path, "ids", """

@@ -156,7 +156,7 @@ std::string memory_limit_message(uint64_t limit) {
          "raise the limit: quorate stream worker --memory SIZE";
 }
 
-// Returns true if all nodes in the reply of CLUSTER SLOTS advertise a loopback address. The address
+// Returns true if all nodes in the reply of KV.SLOTS advertise a loopback address. The address
 // to which this worker has connected proves nothing, because it may run next to one of the nodes.
 bool is_local_cluster(const Reply& slots) {
   const auto is_local = [](const Reply& part) {
@@ -236,7 +236,7 @@ void Worker::request_jobs() {
 // All workers of a cluster that only this machine can reach see the same directory.
 void Worker::choose_checkpoint_storage() {
   if (options_.checkpoints.empty()) {
-    const auto slots = client_->command({"CLUSTER", "SLOTS"}).wait();
+    const auto slots = client_->command({"KV.SLOTS"}).wait();
     if (!slots.ok()) {
       return;
     }
