@@ -373,7 +373,7 @@ void Call::require_reply_room(size_t bytes) const {
   if (context.store != nullptr && reply.weight_max() == limits::kRedisReplyBytesMax) {
     limit += ", the limit for scripts and for requests that write";
     if (command.group == "list" && context.level >= kLevel3.number()) {
-      advice = "to drain the list, use LPOP with a count, which returns as many elements as fit";
+      advice = "to drain the list, repeat LPOP with a count, and neither DEL nor LTRIM it";
     }
   }
   fail("TOOLARGE the response would have more than " + limit + "; " + std::string(advice));
