@@ -367,7 +367,8 @@ def redis_commands(client, is_wanted):
     connection.send_command("COMMAND")
     rows = itertools.chain.from_iterable(row[9] or [row] for row in connection.read_response())
     names = {name.decode().upper().replace("|", " ")
-             for name, _, flags, _, _, _, categories, *_ in rows if is_wanted({*flags, *categories})}
+             for name, _, flags, _, _, _, categories, *_ in rows
+             if is_wanted({*flags, *categories})}
     return {name for name in names if "." not in name and not name.endswith(" HELP")} - UNMEASURED
 
 

@@ -40,7 +40,7 @@ FOLLOWER_RATIO_MAX = 5
 # At most ten commands may exceed FOLLOWER_RATIO_MAX, each for a known cause.
 SLOW_AT_A_FOLLOWER = {
     **dict.fromkeys(["DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WATCH"],
-                    "it is not batched, so each one in a pipeline needs a round trip to the leader"),
+                    "it is not batched, so each one in a pipeline needs its own round trip"),
     **dict.fromkeys(["PUBLISH", "SPUBLISH"], "the channel has no subscriber, so the leader skips "
                                              "the write that a follower always asks for"),
 }
@@ -240,7 +240,7 @@ class Values:
     def measure_latency(self, case, follower, depth):
         """Returns the ratio and both times. A ratio above the limit is measured again."""
         for count in ROUNDS, OUTLIER_ROUNDS:
-            rounds = [[self.latency_round(case, node, depth) for node in (follower, self.servers[0])]
+            rounds = [[self.latency_round(case, node, depth) for node in (follower, *self.servers)]
                       for _ in range(count)]
             median = statistics.median_low((one / other, one, other) for one, other in rounds)
             if median[0] <= FOLLOWER_RATIO_MAX:
@@ -260,7 +260,8 @@ def measure_at_follower(leader, commands):
             values.fill(chosen)
         for case, command in reversed(chosen.items()):
             for depth in 1, PIPELINE:
-                yield LatencyRow(*values.measure_latency(case, follower, depth), command, case, depth)
+                median = values.measure_latency(case, follower, depth)
+                yield LatencyRow(*median, command, case, depth)
 
 
 def compare_subscribe_with_set(leader):
@@ -272,7 +273,7 @@ def compare_subscribe_with_set(leader):
         for _ in range(count):
             subscribing, writing, _ = (
                 follower.latency(encode(template.format(at) for at in range(depth)))
-                for template in ("SUBSCRIBE channel:{}", "SET channel:{} 1", "UNSUBSCRIBE channel:{}"))
+                for template in ("SUBSCRIBE room:{}", "SET room:{} 1", "UNSUBSCRIBE room:{}"))
             ratios.append(subscribing / writing)
         print(f"SUBSCRIBE against SET at a follower, {depth} at a time: "
               f"{statistics.median(ratios):.2f}")

@@ -81,7 +81,7 @@ TEST_F(Backlog, stream_consumers_get_the_entries_that_fit) {
   EXPECT_EQ(letters_of("xreadgroup group g f claim 0 streams x >"), "opqabcdefghijk");
 }
 
-TEST_F(Backlog, a_stream_whose_first_entry_does_not_fit_is_left_out_and_does_not_look_empty) {
+TEST_F(Backlog, a_stream_whose_first_entry_does_not_fit_is_omitted_instead_of_empty) {
   const std::string value(limits::kValueBytesMax - 100, 'v');
   for (const std::string key : {"x", "y"}) {
     harness_("xadd " + key + " 1 f " + value);

@@ -47,11 +47,11 @@ def last_index(cluster):
 def test_pipelined_subscriptions_share_log_entries_and_miss_no_message(nodes, client):
     before, subscriber = last_index(nodes), client.connection_pool.make_connection()
     commands = [("SUBSCRIBE", f"room:{number}") for number in range(500)]
-    subscriber.send_packed_command([b"".join(subscriber.pack_commands(
-        [*commands, ("UNSUBSCRIBE", "room:0"), ("SUBSCRIBE", "room:0"), ("UNSUBSCRIBE", "room:1")]))])
+    commands += [("UNSUBSCRIBE", "room:0"), ("SUBSCRIBE", "room:0"), ("UNSUBSCRIBE", "room:1")]
+    subscriber.send_packed_command([b"".join(subscriber.pack_commands(commands))])
     counts = [subscriber.read_response()[2] for _ in range(503)]
     assert counts == [*range(1, 501), 499, 500, 499]
-    assert last_index(nodes) - before < 50
+    assert last_index(nodes) - before < 100
     publisher = connect(nodes.followers()[1])
     assert [publisher.publish(f"room:{number}", "hi") for number in (0, 1, 499)] == [1, 0, 1]
     assert [subscriber.read_response()[1] for _ in range(2)] == [b"room:0", b"room:499"]

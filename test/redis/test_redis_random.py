@@ -99,7 +99,8 @@ def test_bulk_changes_of_large_collections_agree_with_redis_7_4(ports_7_4, round
 
 def test_every_command_has_a_case_in_the_benchmark(ports):
     bench = runpy.run_path(pathlib.Path(__file__).parents[2] / "bench/kv/command_cases.py")
-    commands = bench["data_commands"](connect(ports[0])) | bench["other_commands"](connect(ports[0]))
+    client = connect(ports[0])
+    commands = bench["data_commands"](client) | bench["other_commands"](client)
     assert {"GET", "FLUSHDB", "XINFO STREAM", "SUBSCRIBE", "EXEC", "CLIENT ID"} < commands
     assert bench["commands_without_a_case"](commands | {"XNEW"}) == ["XNEW"]
 

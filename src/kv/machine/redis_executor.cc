@@ -73,6 +73,17 @@ std::unique_ptr<redis::ScanCursors> new_script_cursors(Stamp now) {
   return cursors;
 }
 
+Status error_of_undone_batch(const Status& refusal, bool lacks_interpreter) {
+  if (!refusal.ok()) {
+    return refusal.with_message(refusal.message() + "; the transaction was undone");
+  }
+  if (lacks_interpreter) {
+    return Status(Code::kInvalidArgument, "this node cannot run scripts");
+  }
+  return Status(Code::kTooLarge,
+                "the transaction was stopped, took too long or changed too much; it was undone");
+}
+
 Answer answer_of(Result<RedisBatchResult> result) {
   if (!result.ok()) {
     return result.status();
@@ -292,14 +303,7 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   }
   undo_.undo(yielder_);
   effects_.clear();
-  if (!refusal.ok()) {
-    return refusal.with_message(refusal.message() + "; the transaction was undone");
-  }
-  if (is_speculative && interpreter_ == nullptr) {
-    return Status(Code::kInvalidArgument, "this node cannot run scripts");
-  }
-  return Status(Code::kTooLarge,
-                "the transaction was stopped, took too long or changed too much; it was undone");
+  return error_of_undone_batch(refusal, is_speculative && interpreter_ == nullptr);
 }
 
 bool RedisExecutor::is_entry_full() const {
