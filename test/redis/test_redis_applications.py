@@ -288,7 +288,7 @@ def test_the_slow_log_shows_a_keyspace_to_its_administrator(log_in):
     shop.ask("set unlogged 1")
     entries = shop.ask("slowlog get -1")
     assert [entry[3] for entry in entries] == [
-        ["(batch)", "incr n", "del n"], ["keys", "a*"], ["get", "a"],
+        ["(batch)", "incr n", "del n"], ["multi"], ["keys", "a*"], ["get", "a"],
         ["set", "a", "x" * 128 + "... (2 more bytes)"]]
     assert entries[0][5] == "till" and shop.ask("slowlog get 1") == entries[:1]
     assert log_in("jobs").ask("slowlog get").startswith("-NOPERM")
