@@ -10,13 +10,15 @@ import subprocess
 import pytest
 
 from cluster import BINARY, STEADY, Cluster
+from redis_random import real_redis
 from waiting import wait_until
 
 GENERATOR = """CREATE TABLE numbers (number BIGINT)
   WITH (connector = 'generator', rows_per_second = 10, values = 'n');
 SELECT * FROM numbers;
 """
-# HTTP and RESP stand for the addresses of a node, and DIR for an empty directory.
+# HTTP and RESP stand for the addresses of a node, REDIS for that of a Redis, and DIR for an empty
+# directory.
 CLIENTS = [
     "worker --dir DIR --node HTTP",
     "exec --pool idle --node HTTP -- true",
@@ -25,7 +27,7 @@ CLIENTS = [
     "lock watch watched --node HTTP",
     "kv watch watched --node HTTP",
     "queue consume empty --wait 1h --node HTTP",
-    "kv import redis://RESP/1 --follow --node HTTP",
+    "kv import redis://REDIS --follow --node HTTP",
     "top --node HTTP",
     "backup follow DIR --node HTTP",
     "stream worker --cluster RESP",
@@ -45,6 +47,12 @@ STOP_SIGNALS = pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM]
 def cluster(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("signals") / "cluster", count=1, settings=STEADY) as made:
         yield made.start()
+
+
+@pytest.fixture(scope="module")
+def redis_port(tmp_path_factory):
+    with real_redis(tmp_path_factory.mktemp("redis")) as port:
+        yield port
 
 
 def open_files(pid):
@@ -90,10 +98,10 @@ def expect_to_stop(process, output, number):
 
 @STOP_SIGNALS
 @pytest.mark.parametrize("line", CLIENTS)
-def test_a_signal_ends_a_client_of_a_cluster(cluster, tmp_path, line, number):
+def test_a_signal_ends_a_client_of_a_cluster(cluster, redis_port, tmp_path, line, number):
     node = cluster.nodes[1]
-    with running(line, tmp_path, HTTP=f"127.0.0.1:{node.http}",
-                 RESP=f"127.0.0.1:{node.resp}") as (process, output):
+    with running(line, tmp_path, HTTP=f"127.0.0.1:{node.http}", RESP=f"127.0.0.1:{node.resp}",
+                 REDIS=f"127.0.0.1:{redis_port}") as (process, output):
         wait_until(lambda: has_started(process, output))
         expect_to_stop(process, output, number)
 
@@ -105,7 +113,8 @@ def test_a_signal_ends_a_client_whose_cluster_is_down(tmp_path, line, number):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(60)
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        with running(line, tmp_path, HTTP=address, RESP=address) as (process, output):
+        with running(line, tmp_path, HTTP=address, RESP=address, REDIS=address) as started:
+            process, output = started
             listener.accept()[0].close()
             listener.close()
             expect_to_stop(process, output, number)
