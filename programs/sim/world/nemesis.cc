@@ -845,7 +845,11 @@ void Nemesis::lose_zone(const FaultRule& rule) {
   for (const NodeId id : cluster_.ids()) {
     (plan.zone_of(id) == zone ? members : non_members).push_back(id);
   }
-  const bool was_converged = plan.placement != 0 && cluster_.find_placement_problem().empty();
+  // The end of an earlier outage would restore links that this one has cut.
+  const bool overlaps = world_.now() <= zone_outage_ends_at_;
+  zone_outage_ends_at_ = world_.now() + rule.length;
+  const bool was_converged =
+      plan.placement != 0 && cluster_.find_placement_problem().empty() && !overlaps;
   const bool loses_power = prng_.bernoulli(1, 2);
   trace("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
   world_.count("zone_lost");

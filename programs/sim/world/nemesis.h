@@ -107,6 +107,7 @@ class Nemesis {
   std::vector<FaultRule> rules_;
   std::vector<NodeId> rot_victims_;
   Instant disk_stall_ends_at_;
+  Instant zone_outage_ends_at_;
   bool stopped_ = false;
   uint64_t injected_ = 0;
 };
