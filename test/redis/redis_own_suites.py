@@ -136,7 +136,7 @@ def main(name, server, folder, *options):
     SUITES[name].prepare()
     with {"Redis": OneRedis, "Quorate": Nodes}[server](folder, first_port=6379) as servers:
         if server == "Quorate":
-            servers.make_first_node_follow()
+            servers.put_follower_first()
         verdicts = SUITES[name].verdicts(folder, options)
         (folder / "verdicts.json").write_text(json.dumps(verdicts, indent=0))
         assert all(each.running for each in servers.servers), "a server has died"

@@ -16,7 +16,7 @@ import time
 import redis
 
 from client import Client
-from cluster import BINARY, GROUPS, STEADY, WITH_SENTINEL, Cluster, free_port
+from cluster import BINARY, STEADY, WITH_SENTINEL, Cluster, free_port
 from redis_flows import conda
 
 HAPROXY_FILE = pathlib.Path(__file__).resolve().parents[2] / "deploy/haproxy/haproxy.cfg"
@@ -54,7 +54,7 @@ class Nodes(Cluster):
         node = super()._make(number, data)
         if self.network:
             node.client_host = node.host
-        if number == 1 and self.first_port:
+        if number == 2 and self.first_port:  # balancing gives the keys' group to node 1
             node.resp = self.first_port
         return node
 
@@ -64,15 +64,11 @@ class Nodes(Cluster):
     def wait_whole(self):
         self.wait_caught_up()
 
-    def make_first_node_follow(self):
-        """Two of three clients reach a follower of the keys' group. If the first node leads that
-        group, it exchanges groups with another node, so that balancing does not undo the move."""
-        first = self.servers[0]
-        while self.wait_settled().leader() is first:
-            group = next(group for group in range(2, GROUPS + 1) if self.leader(group) is not first)
-            other = self.leader(group)
-            first.client(30).post("/cluster/transfer", {"group": 1, "to": other.number})
-            other.client(30).post("/cluster/transfer", {"group": group, "to": first.number})
+    def put_follower_first(self):
+        """Two of three clients reach a follower of the keys' group, so `ports` begins with one."""
+        leader = self.wait_settled().leader()
+        assert leader.resp != self.first_port, "the node with the fixed port must be a follower"
+        self.ports.sort(key=lambda port: port == leader.resp)
 
 
 def private(path, text):

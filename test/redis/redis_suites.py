@@ -42,7 +42,7 @@ def flow(name, scratch, _):
         (scratch / kind.name).mkdir()
         with kind(scratch / kind.name) as servers:
             if kind is Nodes:
-                servers.make_first_node_follow()
+                servers.put_follower_first()
             complaints.append(flow_complaint(command, servers.ports, scratch / kind.name,
                                              name in FRAMEWORKS))
     row(name, *("FAILED" if complaint else "passed" for complaint in complaints))
