@@ -51,7 +51,7 @@ def test_pipelined_subscriptions_share_log_entries_and_miss_no_message(nodes, cl
     subscriber.send_packed_command([b"".join(subscriber.pack_commands(commands))])
     counts = [subscriber.read_response()[2] for _ in range(503)]
     assert counts == [*range(1, 501), 499, 500, 499]
-    assert last_index(nodes) - before < 100
+    assert last_index(nodes) - before < 50
     publisher = connect(nodes.followers()[1])
     assert [publisher.publish(f"room:{number}", "hi") for number in (0, 1, 499)] == [1, 0, 1]
     assert [subscriber.read_response()[1] for _ in range(2)] == [b"room:0", b"room:499"]

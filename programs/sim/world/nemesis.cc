@@ -845,21 +845,21 @@ void Nemesis::lose_zone(const FaultRule& rule) {
   for (const NodeId id : cluster_.ids()) {
     (plan.zone_of(id) == zone ? members : non_members).push_back(id);
   }
-  // The end of an earlier outage would restore links that this one has cut.
-  const bool overlaps = world_.now() <= zone_outage_ends_at_;
-  zone_outage_ends_at_ = world_.now() + rule.length;
-  const bool was_converged =
-      plan.placement != 0 && cluster_.find_placement_problem().empty() && !overlaps;
+  const bool was_converged = plan.placement != 0 && cluster_.find_placement_problem().empty();
   const bool loses_power = prng_.bernoulli(1, 2);
   trace("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
   world_.count("zone_lost");
-  for (const NodeId id : members) {
-    if (loses_power) {
-      cluster_.kill_process(id, Cluster::CrashKind::kPowerCut);
-    } else {
-      cut_off(id, non_members, true);
+  zone_outage_ends_at_ = world_.now() + rule.length;
+  impose_zone_outage_ = [=, this] {
+    for (const NodeId id : members) {
+      if (loses_power) {
+        cluster_.kill_process(id, Cluster::CrashKind::kPowerCut);
+      } else {
+        cut_off(id, non_members, true);
+      }
     }
-  }
+  };
+  impose_zone_outage_();
   world_.schedule_after(rule.length, [=, this, faults = injected_, &plan] {
     for (uint32_t g = 0; was_converged && !stopped_ && injected_ == faults && g <= plan.groups;
          ++g) {
@@ -876,6 +876,10 @@ void Nemesis::lose_zone(const FaultRule& rule) {
       } else {
         cut_off(id, non_members, false);
       }
+    }
+    // This repair must not end a later outage that has the same machines or links.
+    if (!stopped_ && world_.now() < zone_outage_ends_at_) {
+      impose_zone_outage_();
     }
   });
 }

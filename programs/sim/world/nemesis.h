@@ -107,7 +107,9 @@ class Nemesis {
   std::vector<FaultRule> rules_;
   std::vector<NodeId> rot_victims_;
   Instant disk_stall_ends_at_;
+  // These two describe the latest outage of a zone.
   Instant zone_outage_ends_at_;
+  UniqueFunction<void()> impose_zone_outage_;
   bool stopped_ = false;
   uint64_t injected_ = 0;
 };
