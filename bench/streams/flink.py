@@ -4,9 +4,12 @@
     flink.py install        downloads Flink
     flink.py DIRECTORY      runs two task managers and a gateway, on Flink's usual ports
 """
+import contextlib
 import json
 import os
 import pathlib
+import re
+import select
 import shutil
 import signal
 import subprocess
@@ -20,12 +23,21 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 FETCHED = pathlib.Path(os.environ.get("QUORATE_FLINK") or ROOT / "build/flink")
 PYTHON = FETCHED / "bin/python"
 VERSION = "2.3.0"
-# Libraries that the Python package lacks: the Kafka connector and the parts of the SQL client.
-JARS = ("flink-sql-connector-kafka:5.0.0-2.2", f"flink-sql-gateway:{VERSION}",
-        f"flink-sql-gateway-api:{VERSION}")
 CLASSES = "org.apache.flink"
+# Libraries that the Python package lacks: the Kafka connector, the parts of the SQL client, DuckDB.
+JARS = (f"{CLASSES}:flink-sql-connector-kafka:5.0.0-2.2", f"{CLASSES}:flink-sql-gateway:{VERSION}",
+        f"{CLASSES}:flink-sql-gateway-api:{VERSION}", "org.duckdb:duckdb_jdbc:2.0.0.0")
+OUR_SOURCES = ROOT / "programs/stream/flink/java"
 START_WITHIN = 90
 JOB_WITHIN = 600
+PROGRESS_SECONDS = 10
+PROGRESS_LINES = rb"\s*((Downloading|Using cached) .* MB\)|Building wheels|Installing collected)"
+# A killed task manager is noticed when two heartbeats in a row cannot be delivered. The timeout,
+# for one that is only slow, keeps its default of 50 s.
+LOCAL_SETTINGS = """
+taskmanager.numberOfTaskSlots: 2
+heartbeat.interval: 1 s
+"""
 CONFIG = """
 jobmanager.rpc.address: 127.0.0.1
 jobmanager.rpc.port: {rpc}
@@ -53,31 +65,50 @@ class Missing(Exception):
     """Flink cannot run on this machine. The message says what is missing."""
 
 
-def install_step(*words):
-    done = subprocess.run(words, cwd=FETCHED, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise Missing(f"{words[0]} could not fetch it: {(done.stdout + done.stderr)[-300:]}")
+def install_step(title, *words):
+    """Shows the downloads of pip, and the elapsed time whenever a step is silent for a while."""
+    print(f"flink: {title}", file=sys.stderr, flush=True)
+    begin, output = time.monotonic(), b""
+    with subprocess.Popen(words, cwd=FETCHED, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          bufsize=0) as step:
+        while True:
+            if not select.select([step.stdout], [], [], PROGRESS_SECONDS)[0]:
+                print(f"flink:   {time.monotonic() - begin:.0f} s", file=sys.stderr, flush=True)
+            elif line := step.stdout.readline():
+                output += line
+                if re.match(PROGRESS_LINES, line):
+                    print(f"flink:   {line.decode().strip()[:70]}", file=sys.stderr, flush=True)
+            else:
+                break
+    if step.returncode != 0:
+        raise Missing(f"{title} failed: {output[-300:].decode(errors='replace')}")
 
 
 def fetch():
     """Installs PyFlink (about 1 GB) once, with the libraries of a cluster. Returns its folder."""
     packages = FETCHED / "lib/python{}.{}/site-packages".format(*sys.version_info)
-    home = packages / "pyflink"
-    lacking = [tool for tool in ("java", "mvn") if shutil.which(tool) is None]
+    libraries = packages / "pyflink/lib"
+    lacking = [tool for tool in ("java", "javac", "mvn") if shutil.which(tool) is None]
     if lacking:
         raise Missing("not installed: " + ", ".join(lacking))
     python_jar = f"flink-python-{VERSION}.jar"
-    if not (home / "lib" / python_jar).exists():
-        print(f"installing Apache Flink {VERSION} in {FETCHED}", file=sys.stderr)
+    if not (libraries / python_jar).exists():
         FETCHED.mkdir(parents=True, exist_ok=True)
-        install_step(sys.executable, "-m", "venv", ".")
-        install_step(PYTHON, "-m", "pip", "install", f"apache-flink=={VERSION}")
-        for jar in JARS:
-            install_step("mvn", "-q", "-B", "dependency:copy", f"-Dartifact={CLASSES}:{jar}",
-                         f"-DoutputDirectory={home}/lib")
-        os.link(home / "opt" / python_jar, home / "lib" / python_jar)
+        install_step(f"creating {FETCHED}", sys.executable, "-m", "venv", ".")
+        install_step(f"installing Apache Flink {VERSION}, about 1 GB", PYTHON, "-u", "-m", "pip",
+                     "install", "--progress-bar", "off", f"apache-flink=={VERSION}")
+        os.link(libraries.parent / "opt" / python_jar, libraries / python_jar)
+    for jar in JARS:
+        name = "-".join(jar.split(":")[1:]) + ".jar"
+        if not (libraries / name).exists():
+            install_step(f"downloading {name}", "mvn", "-q", "-B", "dependency:copy",
+                         f"-Dartifact={jar}", f"-DoutputDirectory={libraries}")
+    ours = libraries / "quorate-flink.jar"
+    changed = max(source.stat().st_mtime for source in OUR_SOURCES.rglob("*"))
+    if not ours.exists() or ours.stat().st_mtime < changed:
+        install_step(f"compiling {ours.name}", OUR_SOURCES / "build", libraries)
     (packages / "quorate.pth").write_text(f"{ROOT}/clients/python\n")
-    return home
+    return libraries.parent
 
 
 class Flink:
@@ -104,7 +135,9 @@ class Flink:
         self.opened += [f"--add-opens=java.base/java.{name}=ALL-UNNAMED" for name in OPENED]
 
     def java(self, options, program, *arguments, path="lib/*"):
-        return ["java", *options, *self.options, "-XX:+UseSerialGC", *self.opened, "-cp", path,
+        # DuckDB's driver unpacks its library into java.io.tmpdir, where a killed process leaves it.
+        return ["java", *options, *self.options, "-XX:+UseSerialGC", *self.opened,
+                f"-Djava.io.tmpdir={self.directory}/tmp", "-cp", path,
                 f"{CLASSES}.{program}", *arguments]
 
     def start(self, command):
@@ -116,7 +149,8 @@ class Flink:
 
     def kill(self, process):
         """Also kills the Python processes that it has started."""
-        os.killpg(process.pid, signal.SIGKILL)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
         process.wait()
         self.processes.remove(process)
 
@@ -146,10 +180,17 @@ class Flink:
             time.sleep(0.2)
         return self
 
-    def replace_manager(self):
-        """Kills the oldest task manager, and starts another one."""
-        self.kill(self.managers.pop(0))
+    def replace_manager(self, manager=None):
+        """Kills a task manager, by default the oldest one, and starts another one."""
+        manager = manager or self.managers[0]
+        self.managers.remove(manager)
+        self.kill(manager)
         self.managers.append(self.start(self.manager_command))
+
+    def replace_dead_managers(self):
+        for manager in [one for one in self.managers if one.poll() is not None]:
+            print("A task manager of Flink has ended; starting another one", flush=True)
+            self.replace_manager(manager)
 
     def gateway(self, port=None):
         """Starts the gateway to which jobs are submitted as SQL, and returns its address."""
@@ -206,10 +247,12 @@ class Flink:
 
 
 def serve(directory):
-    with Flink(directory, 2, "taskmanager.numberOfTaskSlots: 2\nrest.port: 8081\n") as cluster:
+    with Flink(directory, 2, LOCAL_SETTINGS + "rest.port: 8081\n") as cluster:
         print(f"Flink is ready: --runner flink={cluster.gateway(8083)}\n"
               f"Its web interface is at http://127.0.0.1:{cluster.rest}", flush=True)
-        signal.pause()
+        while True:
+            time.sleep(1)
+            cluster.replace_dead_managers()
 
 
 if __name__ == "__main__":

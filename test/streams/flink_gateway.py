@@ -14,7 +14,8 @@ class Gateway:
         self.settings = {}
         self.jobs = []  # id, name, state
         self.latest = {}  # the last checkpoint and savepoint, by job id
-        self.error = ""
+        self.error = ""  # it has occurred at the time 5
+        self.rows = 0
         self.results = {}
         self.refuses = None  # statements that contain this text fail
         self.loses = None  # the next statement with this text runs, but its response is dropped
@@ -91,11 +92,13 @@ class Gateway:
             self.latest[job] = {"savepoint": {"id": 99, "checkpoint_type": "SYNC_SAVEPOINT",
                                               "external_path": f"savepoint-{int(job, 16)}"}}
             self.end("FINISHED", job)
-        return {"/checkpoints": {"latest": self.latest.get(job)},
+        return {"": {"vertices": [{"name": "Source: a", "metrics": {"read-records": self.rows}}]},
+                "/checkpoints": {"latest": self.latest.get(job)},
                 f"/savepoints/{job}": {"status": {"id": "COMPLETED"},
                                        "operation": {"location": "savepoint"}},
                 "/exceptions?maxExceptions=1": {
-                    "exceptionHistory": {"entries": [{"stacktrace": self.error}]}}}.get(action, {})
+                    "exceptionHistory": {"entries": [{"stacktrace": self.error, "timestamp": 5}]}}
+                }.get(action, {})
 
     def answer(self, method, path, body):
         session = f"/v1/sessions/session-{self.session}"

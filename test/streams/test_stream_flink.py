@@ -54,6 +54,13 @@ taskmanager.memory.jvm-metaspace.size: 384m
 """
 
 
+def frozen(value):
+    """Makes a JSON value hashable."""
+    if isinstance(value, dict):
+        return tuple((name, frozen(one)) for name, one in value.items())
+    return tuple(map(frozen, value)) if isinstance(value, list) else value
+
+
 class Site:
     """Kafka, Flink, and a cluster with a worker that submits jobs to Flink."""
 
@@ -70,8 +77,8 @@ class Site:
             flink.Flink(directory / "flink", 2, SETTINGS + settings, JAVA_OPTIONS))
         self.runner = f"flink={self.flink.gateway()}"
         self.cluster = stack.enter_context(Cluster(directory / "cluster", 1, settings=STEADY))
-        workers = stack.enter_context(Workers(self.cluster.start(), directory))
-        workers.start("--python", sys.executable)
+        self.workers = stack.enter_context(Workers(self.cluster.start(), directory))
+        self.workers.start("--python", sys.executable)
         self.node = f"127.0.0.1:{self.cluster.nodes[1].http}"
         self.kafka = {"connector": "kafka", "brokers": self.broker.address}
         self.producer = self.broker.producer()
@@ -132,9 +139,9 @@ class Site:
             if key is None:
                 row = json.loads(value)
                 count = -1 if row.pop("_deleted", False) else 1
-                rows[tuple(row.values())] += count
+                rows[tuple(map(frozen, row.values()))] += count
             else:
-                newest[key.decode()] = value and tuple(json.loads(value).values())
+                newest[key.decode()] = value and tuple(map(frozen, json.loads(value).values()))
         return {key: row for key, row in [*rows.items(), *newest.items()] if row}
 
 
@@ -152,6 +159,31 @@ def open_site(directory, settings=""):
 def site(tmp_path_factory):
     with open_site(tmp_path_factory.mktemp("flink")) as opened:
         yield opened
+
+
+def assert_same_rows(site, name, script_of, sinks, shown=dict):
+    """Runs a job over the current messages in both engines. `script_of` gets a prefix for sinks.
+    The results are compared after they have passed through `shown`."""
+    for engine in ("local", "flink"):
+        for sink in sinks:
+            site.broker.create(f"{name}_{engine}_{sink}")
+    (site.directory / "local.sql").write_text(script_of(f"{name}_local_"))
+    subprocess.run([ENGINE, "run", "--python", sys.executable, site.directory / "local.sql"],
+                   check=True, timeout=WITHIN)
+    site.submit(name, script_of(f"{name}_flink_"), "--failures-max", "0")
+    assert site.wait(name, lambda: status(site.cluster, name)["state"] == "finished")
+    found = {sink: (site.rows(f"{name}_local_{sink}"), site.rows(f"{name}_flink_{sink}"))
+             for sink in sinks}
+    wrong = {sink: rows for sink, rows in found.items() if shown(rows[0]) != shown(rows[1])}
+    assert not wrong, wrong
+    return {sink: rows[0] for sink, rows in found.items()}
+
+
+def new_topic(site, rows):
+    name = f"t{time.time_ns()}"
+    site.broker.create(name, 2)
+    site.send(name, rows)
+    return name
 
 
 class FlinkEvents(Events):
@@ -177,8 +209,8 @@ class FlinkEvents(Events):
 
 def refusal_of(script):
     """Returns the first line of what `submit` says about a script for Flink, or nothing."""
-    done = subprocess.run([ENGINE, "check-flink", "job.sql", str(len(script))], input=script,
-                          capture_output=True, text=True, check=False)
+    done = subprocess.run([ENGINE, "check-flink", "job.sql", str(len(script.encode()))],
+                          input=script, capture_output=True, text=True, check=False)
     assert done.returncode in (0, 1), script + done.stderr
     return re.sub(r".*?job\.sql:\d+:\d+: ", "", done.stderr.split("\n")[0]) * done.returncode
 
@@ -194,6 +226,12 @@ def refusal_of(script):
      "a window function with possible ties"),
     ("SELECT unnest([s, s]) FROM (SELECT string_agg(k, '-') AS s FROM e)", "string_agg() over e"),
     (f"FROM e WHERE n < {10 ** 38}", "the value 1000"),
+    ("SELECT random() * n FROM e", "the expression (random() * "),
+    ("SELECT get_key(k) FROM e", "get_key()"),
+    ("SELECT count(*) FROM e GROUP BY [x]", "a key of the type DOUBLE[]"),
+    ("FROM e ORDER BY [n] LIMIT 1", "an order by the type INTEGER[]"),
+    ("SELECT i FROM e JOIN range(99999) r(i) ON i = id", "a fixed table of more than 1 MiB"),
+    ("SELECT i FROM e JOIN range(33) r(i) ON i < id", "a join with more than 32 rows"),
     ("SELECT (SELECT max(n) FROM e WHERE k = a.k GROUP BY id) FROM e a", "a correlated subquery")])
 def test_a_query_that_flink_would_get_wrong_is_refused(query, said):
     topic = "WITH (connector = 'kafka', brokers = 'kafka:9092')"
@@ -436,8 +474,9 @@ def test_a_running_sum_resets_when_its_state_ttl_expires(site, seconds, total):
 
 @pytest.mark.soak
 def test_flink_formats_json_in_a_text_column_like_the_native_engine(site):
+    """Flink keeps the spelling of a float, so these are spelled as the engine does it."""
     chance = random.Random(1)
-    floats = [float(f"{10 ** chance.uniform(-3, 12):.12g}") for _ in range(2000)]
+    floats = [10 ** chance.uniform(-3, 12) for _ in range(2000)]
     values = ['{"b": 1.5, "a": [0, -0.0, true]}', "1.50", '""',
               '[{"a": null, "A": {"a": {}}}, {"a": 123456789012345678901234567890}]',
               r'{"a:\"": "é \n/😀:\\u"}', r'"\u00e9\u001f\u007f\/\ud83d\ude00\u003a\\"',
@@ -473,13 +512,13 @@ def error_of(site, options, row, value, failures_max=0):
 
 @pytest.mark.soak
 def test_a_job_that_keeps_failing_is_reported_as_failed(site):
-    assert "invalid date" in error_of(site, "format = 'json'", {"t": "2026-02-30 10:00:00"}, "t",
-                                      failures_max=2)
+    assert "2026-02-30 10:00:00 does not fit" in error_of(
+        site, "format = 'json'", {"t": "2026-02-30 10:00:00"}, "t", failures_max=2)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("row, said", [({"K": "a"}, "Field name: after"),
-                                       ({"k": "__debezium_unavailable_value"}, "incomplete")])
+@pytest.mark.parametrize("row, said", [({"id": None}, "has the whole key"),
+                                       ({"k": "__debezium_unavailable_value"}, "unchanged value")])
 def test_a_change_event_without_a_value_fails_the_job(site, row, said):
     event = {"op": "c", "before": None, "after": {"id": 1, **row}}
     assert said in error_of(site, "format = 'debezium'", event, "k")
@@ -487,37 +526,40 @@ def test_a_change_event_without_a_value_fails_the_job(site, row, said):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("row, value, said", [
-    ({"id": 1 << 62}, "id * 2", "9223372036854775808"),
-    ({"id": 1 << 31}, "id::INT", "2147483648"),
-    ({"m": 99.96}, "m::DECIMAL(3, 1)", "overflow of DECIMAL(3,1)"),
-    ({"id": 1 << 62}, "id::HUGEINT * id * id", "overflow of DECIMAL(38, 0)"),
-    ({"x": "NaN"}, "x > 0", "cannot compare NaN"),
-    ({"N": 1}, "n", "in another case"),
-    ({"n": 1.5}, "n", "has the fraction .5"),
-    ({"m": 1.005}, "m", "does not fit"),
+    ({"id": 1 << 62}, "id * 2", "long overflow"),
+    ({"id": 1 << 31}, "id::INT", "2147483648 does not fit"),
+    ({"m": 99.96}, "m::DECIMAL(3, 1)", "does not fit the type DECIMAL(3,1)"),
+    ({"id": 1 << 62}, "id::HUGEINT * id * id", "does not fit the type HUGEINT"),
+    ({"x": "NaN"}, "max(x) OVER (ORDER BY t)", "cannot use NaN"),
+    ({"k": "seven"}, "k::INT", "Could not convert string"),
+    ({"n": 1.5}, "n", "1.5 does not fit"),
     ({"m": "1.00000000000000000001"}, "m", "does not fit"),
-    ({"k": [1e-7]}, "k", "might format differently"),
-    ({"t": None}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
+    ({"t": None}, "count(*) OVER (ORDER BY t)", "needs an event time"),
     ({"t": -5}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
-    ({"t": 1.0005}, "count(*) OVER (ORDER BY t)", "has the fraction .000500")])
+    ({"t": 1.0005}, "count(*) OVER (ORDER BY t)", "in whole milliseconds")])
 def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said):
     assert said in error_of(site, "timestamps = 's', watermark = 't'", {"t": 1, **row}, value)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("line, said", [('{"k": "a", "k": "b", "n": 1}', "has a duplicate key"),
-                                        ('{"k": {"a": 1, "a": 2}, "n": 1}', "has a duplicate key"),
-                                        (r'{"\u006b": "a"}', "in another case"),
-                                        ('{"k": [1e400], "n": 1}', "might format differently")])
-def test_json_that_flink_would_misread_fails_the_job(site, line, said):
-    assert said in error_of(site, "format = 'json'", line, "k, n")
+def test_a_message_with_a_duplicate_field_fails_the_job(site):
+    assert "k occurs twice" in error_of(site, "format = 'json'", '{"k": "a", "k": "b"}', "k")
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("value", ["1e3", "0.1234567890123456789012", "-0", "1e-400",
-                                   r'"\u001f"'])
-def test_a_job_fails_on_json_that_flink_would_format_differently(site, value):
-    assert "format differently" in error_of(site, "format = 'json'", f'{{"k": [{value}]}}', "k")
+def test_the_local_flink_detects_a_killed_task_manager_and_replaces_it(site, tmp_path):
+    """The timeout for heartbeats is too long to be the cause."""
+    def managers():
+        return {one["id"] for one in local.ask("/taskmanagers")["taskmanagers"]}
+    assert site  # skips this test without Flink
+    with flink.Flink(tmp_path, 1, flink.LOCAL_SETTINGS + "heartbeat.timeout: 1 d\n",
+                     JAVA_OPTIONS) as local:
+        killed, begin = managers(), time.monotonic()
+        local.managers[0].kill()
+        wait_until(lambda: not managers() & killed, within=WITHIN)
+        print(f"Flink has noticed after {time.monotonic() - begin:.1f} s")
+        local.replace_dead_managers()
+        wait_until(lambda: local.free_slots() == local.slots, within=WITHIN)
 
 
 def main(first, jobs):

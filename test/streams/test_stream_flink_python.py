@@ -6,7 +6,6 @@ import json
 import pathlib
 import random
 import runpy
-import subprocess
 import sys
 import time
 import urllib.parse
@@ -15,8 +14,8 @@ import pytest
 
 import builder_model
 from cluster import BINARY
-from test_stream_cluster import ENGINE, pytestmark, quorate, status, wait_until
-from test_stream_flink import WITHIN, open_site, refusal_of, site
+from test_stream_cluster import pytestmark, quorate, status, wait_until
+from test_stream_flink import WITHIN, assert_same_rows, new_topic, open_site, refusal_of, site
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / one) for one in ("clients/python", "clients/python/examples", "examples")]
@@ -89,10 +88,8 @@ def test_the_jobs_of_system_e_are_accepted(name):
 
 
 @pytest.mark.parametrize("result, query, said", [
-    ("BLOB", "SELECT f(n) IS NULL FROM e", "the type BLOB"),
-    ("INT[]", "SELECT f(n) FROM e", "the type INTEGER[] in a sink"),
-    ("INT[]", "SELECT n FROM e WHERE f(n) < [n]", "a comparison of structs or lists"),
-    ("INT[]", "SELECT count(*) FROM e GROUP BY f(n)", "a struct or a list in a key")])
+    ("DOUBLE[]", "SELECT count(*) FROM e GROUP BY f(n)", "a key of the type DOUBLE[]"),
+    ("INT", "SELECT [f(i) FOR i IN [n]] FROM e", "the expression list_apply(")])
 def test_a_value_of_python_that_flink_cannot_handle_is_refused(result, query, said):
     topic = "WITH (connector = 'kafka', brokers = 'kafka:9092')"
     assert f"does not support {said}" in refusal_of(
@@ -100,7 +97,7 @@ def test_a_value_of_python_that_flink_cannot_handle_is_refused(result, query, sa
         + f"CREATE TABLE e (n INT) {topic}; CREATE MATERIALIZED VIEW v {topic} AS {query};")
 
 
-def test_a_function_reads_and_writes_packed_values():
+def test_a_function_reads_and_writes_encoded_values():
     program = runpy.run_path(ROOT / "programs/stream/engine/python/quorate_function.py")
     skipped, texts = [], ["LIST", ["VARCHAR"]]
     call = program["FlinkFunction"](
@@ -108,33 +105,9 @@ def test_a_function_reads_and_writes_packed_values():
          "source": "def f(v): return v + [v[0] * 2] if v else [1]", "on_error": "skip",
          "is_step": False, "takes_lists": False, "concurrency": 1, "key": None},
         lambda: skipped.append(1))
-    assert call("=3%2C2%3D%2C1%3Da%252C%2C,") == "=a%2C,=,,=a%2Ca%2C,"
+    assert json.loads(call('{"c0": ["a,", "", null]}')) == [["a,", "", None, "a,a,"]]
     assert (call(None), skipped) == (None, [])
-    assert (call("=,"), skipped) == (None, [1])
-
-
-def assert_same_rows(site, name, script_of, sinks):
-    """Runs a job over the current messages in both engines. `script_of` gets a prefix for sinks."""
-    for engine in ("local", "flink"):
-        for sink in sinks:
-            site.broker.create(f"{name}_{engine}_{sink}")
-    (site.directory / "local.sql").write_text(script_of(f"{name}_local_"))
-    subprocess.run([ENGINE, "run", "--python", sys.executable, site.directory / "local.sql"],
-                   check=True, timeout=WITHIN)
-    site.submit(name, script_of(f"{name}_flink_"), "--failures-max", "0")
-    assert site.wait(name, lambda: status(site.cluster, name)["state"] == "finished")
-    found = {sink: (site.rows(f"{name}_local_{sink}"), site.rows(f"{name}_flink_{sink}"))
-             for sink in sinks}
-    wrong = {sink: rows for sink, rows in found.items() if rows[0] != rows[1]}
-    assert not wrong, wrong
-    return {sink: rows[0] for sink, rows in found.items()}
-
-
-def new_topic(site, rows):
-    name = f"t{time.time_ns()}"
-    site.broker.create(name, 2)
-    site.send(name, rows)
-    return name
+    assert (call('{"c0": []}'), skipped) == ("[null]", [1])
 
 
 def events():
@@ -223,10 +196,12 @@ def test_the_examples_of_the_guide_give_the_same_rows(site):
 
 
 TYPES = "b BOOLEAN, h HUGEINT, x DOUBLE, m DECIMAL(12, 8), k VARCHAR, d DATE, t TIMESTAMP"
+TYPES += ", r BLOB, p MAP(BIGINT, VARCHAR), z TIMESTAMPTZ, u UUID"
 VALUES = "n > 0, id::HUGEINT, x / 3e9, n::DECIMAL(12, 8), k, t::DATE, t"
+VALUES += ", encode(k || '\\'), MAP {id: k}, t::TIMESTAMPTZ, md5(k)::UUID"
 FUNCTIONS = (
     function(f"shown({TYPES}) RETURNS VARCHAR", "return repr(v)")
-    + function(f"same({TYPES}) RETURNS STRUCT({TYPES})", "return dict(zip('bhxmkdt', v))")
+    + function(f"same({TYPES}) RETURNS STRUCT({TYPES})", "return dict(zip('bhxmkdtrpzu', v))")
     + function("share(n BIGINT) RETURNS BIGINT", "return 12 // v[0]")
     + function("narrow(n BIGINT) RETURNS TINYINT", "return [1, 300, 'x', 1.5][v[0] % 5]",
                "on_error = 'skip'")
@@ -265,7 +240,7 @@ def test_ordinary_json_is_read_as_in_the_native_engine(site):
     name = new_topic(site, [
         "{}", '{"other": {"k": 1, "N": 2}, "text": "\\"n\\": 1"}', '{"N": 1, "n": 2}',
         r'{"k": {"\u00e9": ["\/\ud83d\ude00\u003c\u0022\"\n\\u00e9\\", "1.50"]}}',
-        '{"k": [1.50, 100, 2.00, 10.010, 0.00001, 123456789012.5, -0.0]}', {"é": 5},
+        '{"k": [1.5, 100, 2.0, 0.30000000000000004, 0.00001, 123456789012.5, -0.0]}', {"é": 5},
         *({"t": f"2026-01-01T{one}", "n": 1} for one in times)])
     queries = {"rows": "FROM e", "pairs": "SELECT a.t, b.n FROM e a JOIN e b ON a.n = b.n AND "
                                           "b.t BETWEEN a.t AND a.t + INTERVAL 2 SECOND"}
@@ -346,7 +321,8 @@ def test_a_job_of_system_e_is_exact_although_a_task_manager_is_killed(site, name
     site.send(source["topic"], [{"id": 0, "value": 0, "timestamp": BEGIN + 99_000}] * 4, 4)
     found = site.result(name, job, lambda: site.rows(sink["topic"]), expected)
     assert site.wait(name, lambda: site.counts(job)["restored"])
-    assert "the last error in Flink" in status(site.cluster, name)["error"]
+    assert site.flink.ask(job + "/exceptions")["exceptionHistory"]["entries"]
+    assert site.wait(name, lambda: not status(site.cluster, name).get("error"))
     site.cancel(name)
     assert found == site.rows(local["topic"]) == expected
 

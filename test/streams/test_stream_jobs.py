@@ -284,10 +284,10 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         assert quorate(cluster, "cancel", "pages").returncode == 0
         assert quorate(cluster, "remove", "pages").returncode == 0
 
-        submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "median("),
+        submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "sum(random() * "),
                "--runner", f"flink={flink.url}", "--no-check")
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
-        assert "does not support the aggregate function" in status(cluster, "pages")["error"]
+        assert "does not support the expression" in status(cluster, "pages")["error"]
 
         flink.refuses = "SUM"
         start_over()
@@ -302,11 +302,12 @@ def test_a_rescale_does_not_repeat_a_job_that_has_finished_in_flink(tmp_path, di
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: status(cluster, "pages").get("url"))
-        flink.finishes_before_stop = True
+        flink.finishes_before_stop, flink.rows = True, 5000
         assert quorate(cluster, "rescale", "pages", "3").returncode == 0
         wait_until(lambda: status(cluster, "pages")["state"] in ("finished", "failed")
                    or len(flink.jobs) > 1)
         assert (status(cluster, "pages")["state"], len(flink.jobs)) == ("finished", 1)
+        assert status(cluster, "pages")["rows"] == 5000
 
 
 def test_a_worker_adopts_a_run_that_flink_was_still_planning(tmp_path, directory):
@@ -347,7 +348,9 @@ def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
 
         flink.error = "Outer\n\tat a\nCaused by: no broker\n\tat b"
         wait_until(lambda: status(cluster, "pages").get("error", "").endswith("Flink: no broker"))
-        flink.latest[flink.jobs[-1][0]] = {"completed": {"id": 7, "external_path": "chk-7"}}
+        flink.latest[flink.jobs[-1][0]] = {
+            "completed": {"id": 7, "external_path": "chk-7", "trigger_timestamp": 6}}
+        wait_until(lambda: not status(cluster, "pages").get("error"))
         flink.end("FAILED")
         assert "no broker" in failure()
         python = "CREATE FUNCTION f() RETURNS INT LANGUAGE python AS $$ $$;"
@@ -385,15 +388,13 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
 def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, directory, keep):
     """test_stream_flink.py checks the results in a real Flink."""
     refused = [("watermark =", "settings = 'a=b', watermark =", "the Kafka setting a"),
-               ("watermark =", "on_error = 'skip', watermark =", "the option on_error"),
+               ("watermark =", "start = '2026-01-01', watermark =", "start = '2026-01-01'"),
                ("seen - INTERVAL 2 SECOND", "date_trunc(''hour'', seen)", "the watermark"),
-               ("::DOUBLE", "::VARCHAR::DOUBLE", "a cast from VARCHAR to DOUBLE"),
-               ("sum(price)", "median(price)", "the aggregate function"),
-               ("sum(price)", "max(length(md5(page)))", "the function md5(VARCHAR)"),
+               ("sum(price)", "max(epoch(now()))", "the expression"),
                ("page, window_end;", "ALL ORDER BY page;", "ORDER BY without LIMIT"),
                ("count(*)", "ntile(2) OVER (PARTITION BY window_end ORDER BY page)",
                 "the window function"),
-               ("key = 'page'", "key = 'upper(page)'", "the key of table pages"),
+               ("-- The", "SET TimeZone = 'Asia/Tokyo'; --", "the setting TimeZone"),
                ("-- The", "CREATE TABLE t AS FROM 'x.csv'; --", "statements that use a worker's")]
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
@@ -413,7 +414,7 @@ def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, d
         assert flink.settings["table.exec.state.ttl"] == "3615000 ms"
         restarts = "restart-strategy.exponential-delay.attempts-before-reset-backoff"
         assert flink.settings[restarts] == "3"
-        assert "in another case" in statements and statements.count("'scan.startup.mode'") == 1
+        assert "'quorate'" in statements and statements.count("'scan.startup.mode'") == 1
         assert "TABLE(HOP(" in statements and "'quorate-default/pages/pages'" in statements
         done = quorate(cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from",
                        "pages")

@@ -7,7 +7,7 @@ module need not have the same version as the stream worker.
 """
 import base64
 import json
-from typing import Any, Dict, Iterator, List, Optional, Tuple
+from typing import Any, Dict, Iterator, Optional, Tuple
 
 from pyflink.table.udf import ScalarFunction, TableFunction, udf, udtf  # type: ignore
 
@@ -37,19 +37,6 @@ class _Scalar(_Shipped, ScalarFunction):  # type: ignore[misc]
 class _Table(_Shipped, TableFunction):  # type: ignore[misc]
     def eval(self, arguments: Optional[str]) -> Iterator[Tuple[Any]]:
         yield (self.call(arguments),)
-
-
-def _each_element(array: Optional[List[str]]) -> Iterator[Tuple[str]]:
-    yield from zip(array or ())
-
-
-def _same_array(array: List[str]) -> Iterator[Tuple[List[str]]]:
-    yield (array,)
-
-
-# These replace UNNEST in the steps that several readers share.
-each_element = udtf(_each_element, result_types=["STRING"])
-same_array = udtf(_same_array, result_types=["ARRAY<STRING>"])
 
 
 def __getattr__(attribute: str) -> Any:

@@ -117,9 +117,6 @@ uint64_t* total_for(std::string_view metric, FlinkMetrics& totals) {
   if (!metric.starts_with("Source__")) {
     return nullptr;
   }
-  if (metric.ends_with(".numRecordsOut")) {
-    return &totals.rows;
-  }
   if (metric.ends_with(".numRecordsOutPerSecond")) {
     return &totals.rows_per_second;
   }
@@ -273,13 +270,15 @@ Result<FlinkCheckpoint> FlinkClient::last_checkpoint(const std::string& id) {
                          .path = text_at(last, "/external_path"),
                          .bytes = count_at(last, "/state_size"),
                          .duration_ms = count_at(last, "/end_to_end_duration"),
+                         .begun_at_ms = count_at(last, "/trigger_timestamp"),
                          .is_final_savepoint = is_final};
 }
 
-Result<std::string> FlinkClient::last_error(const std::string& id) {
+Result<FlinkError> FlinkClient::last_error(const std::string& id) {
   const auto errors = call_api(*job_manager_, "GET", "/jobs/" + id + "/exceptions?maxExceptions=1");
   RETURN_IF_ERROR(errors);
-  return root_cause(text_at(*errors, "/exceptionHistory/entries/0/stacktrace"));
+  return FlinkError{root_cause(text_at(*errors, "/exceptionHistory/entries/0/stacktrace")),
+                    count_at(*errors, "/exceptionHistory/entries/0/timestamp")};
 }
 
 Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
@@ -287,6 +286,10 @@ Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
   RETURN_IF_ERROR(job);
   FlinkMetrics totals;
   for (const json::value& vertex : list_at(*job, "/vertices")) {
+    // Unlike the metrics of its operators, this count is exact once a task has ended.
+    if (text_at(vertex, "/name").starts_with("Source: ")) {
+      totals.rows += count_at(vertex, "/metrics/read-records");
+    }
     RETURN_IF_ERROR(add_metrics("/jobs/" + id + "/vertices/" + text_at(vertex, "/id"), totals));
   }
   return totals;

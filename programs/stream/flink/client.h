@@ -40,7 +40,13 @@ struct FlinkCheckpoint {
   std::string path = {};
   uint64_t bytes = 0;
   uint64_t duration_ms = 0;
+  uint64_t begun_at_ms = 0;
   bool is_final_savepoint = false;  // the job was stopped with this savepoint
+};
+
+struct FlinkError {
+  std::string root_cause;  // empty if the job has never failed
+  uint64_t at_ms = 0;
 };
 
 // Flink resets these counts whenever it restarts the job.
@@ -74,8 +80,7 @@ class FlinkClient {
   // Returns all jobs that Flink knows. By default, it forgets a job an hour after its end.
   [[nodiscard]] Result<std::vector<FlinkJobStatus>> jobs();
   [[nodiscard]] Result<FlinkCheckpoint> last_checkpoint(const std::string& id);
-  // Returns the root cause of the job's last failure, or "".
-  [[nodiscard]] Result<std::string> last_error(const std::string& id);
+  [[nodiscard]] Result<FlinkError> last_error(const std::string& id);
   [[nodiscard]] Result<FlinkMetrics> metrics(const std::string& id);
   [[nodiscard]] std::string web_ui_url(const FlinkJobStatus& job) const;
 

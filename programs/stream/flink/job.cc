@@ -390,9 +390,18 @@ Status FlinkAttempt::read_progress() {
   const auto error = flink_->last_error(run_.id);
   RETURN_IF_ERROR(error);
   checkpoint_ = *checkpoint;
-  error_ = *error;
+  const bool has_recovered =
+      job_status_.state == "FINISHED" ||
+      (job_status_.state != "FAILED" && checkpoint_.begun_at_ms > error->at_ms);
+  error_ = has_recovered ? "" : error->root_cause;
   const auto now = std::chrono::steady_clock::now();
-  if (job_status_.state == "RUNNING" && now >= metrics_due_) {
+  if (job_status_.state == "FINISHED") {
+    const auto metrics = flink_->metrics(run_.id);
+    RETURN_IF_ERROR(metrics);
+    metrics_ = {.rows = metrics->rows,
+                .skipped = std::max(metrics_.skipped, metrics->skipped),
+                .late = std::max(metrics_.late, metrics->late)};
+  } else if (job_status_.state == "RUNNING" && now >= metrics_due_) {
     metrics_due_ = now + kFlinkMetricsInterval;
     if (const auto metrics = flink_->metrics(run_.id); metrics.ok()) {
       metrics_ = *metrics;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Translates a job to Apache Flink SQL statements. The queries are translated by
-// flink/planner/plan.h. This file adds the table definitions and the job's settings.
+// flink/planner/plan.h, and the tables by tables.h. This file adds the functions and the settings.
 #pragma once
 
 #include <functional>

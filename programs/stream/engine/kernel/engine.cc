@@ -1127,6 +1127,17 @@ void Engine::enable_validation_mode() { body_->is_validating = true; }
 
 void Engine::translate_for_flink() { body_->is_for_flink = true; }
 
+Result<FlinkValue> Engine::flink_value(const FlinkValues& columns, const std::string& expression,
+                                       const std::string& result) {
+  FlinkValue value;
+  duckdb::ClientContext& context = *body_->connection.context;
+  RETURN_IF_ERROR(catch_as_status([&] {
+    context.RunFunctionInTransaction(
+        [&] { value = translate_value(context, columns, expression, result); });
+  }));
+  return value;
+}
+
 bool Engine::has_stopped_checking() const { return body_->has_stopped_checking; }
 
 void Engine::set_bounded_predicate(std::function<bool(const ConnectorTable&)> is_bounded) {

@@ -132,6 +132,11 @@ class Engine {
   // Makes read() translate each query to the SQL of Apache Flink too, and fail if that is
   // impossible.
   void translate_for_flink();
+  // Translates an expression over `columns`, of which it needs only the SQL and the DuckDB type.
+  // With `result`, an unused column name, the value may have a join.
+  [[nodiscard]] Result<FlinkValue> flink_value(const FlinkValues& columns,
+                                               const std::string& expression,
+                                               const std::string& result = {});
   // Returns true if validation (enable_validation_mode()) was incomplete, because the script needs
   // something that only the machine that will run it has, such as a local file. read() has then
   // left out that statement and all later ones.

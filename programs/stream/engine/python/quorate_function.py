@@ -692,49 +692,50 @@ class KeyedFunction(Function):
         self.calls += 1
 
 
-def unpack(text, readers):
-    """Returns the elements of a packed struct or list (flink/planner/expression.h)."""
-    elements = sorted([one.partition("=") for one in text.split(",")[:-1]], key=lambda one: one[0])
-    return [read(one.replace("%3D", "=").replace("%2C", ",").replace("%25", "%")) if mark else None
-            for read, (_, mark, one) in zip(readers, elements)]
+def read_uuid(text):
+    import uuid
+    return uuid.UUID(text)
 
 
-def pack(values, writers):
-    return "".join(["," if value is None else "=%s," % write(value).replace("%", "%25")
-                    .replace(",", "%2C").replace("=", "%3D")
-                    for write, value in zip(writers, values)])
-
-
-def write_huge(number):
-    if abs(number) >= 10 ** 38:  # Flink would read it as NULL
-        raise Failed(f"its result {number} has more than the 38 digits that Flink supports")
-    return str(number)
+def write_blob(value):
+    return "".join([chr(byte) if 32 <= byte <= 126 and byte not in b"\"'\\" else f"\\x{byte:02X}"
+                    for byte in value])
 
 
 TEXT_CODECS = {
-    "BOOLEAN": (lambda text: text.upper() == "TRUE", str),
-    "HUGEINT": (int, write_huge),
-    "DOUBLE": (float, json.dumps),  # it spells NaN and Infinity as Java does
+    **dict.fromkeys([*NUMBERS, "HUGEINT"], (int, str)),
+    **dict.fromkeys(["FLOAT", "DOUBLE"], (float, repr)),
+    "BOOLEAN": (lambda text: text == "true", json.dumps),
     "DECIMAL": (decimal.Decimal, "{:f}".format),
     "VARCHAR": (str, str),
+    "BLOB": (lambda text: text.encode().decode("unicode_escape").encode("latin-1"), write_blob),
+    "UUID": (read_uuid, str),
     "JSON": (json.loads, json.JSONEncoder(separators=(",", ":")).encode),
     "DATE": (datetime.date.fromisoformat, str),
     "TIMESTAMP": (datetime.datetime.fromisoformat, str),
-    **dict.fromkeys(["TINYINT", "SMALLINT", "INTEGER", "BIGINT"], (int, str)),
+    "TIMESTAMPTZ": (lambda text: datetime.datetime.fromisoformat(text + "+00:00"), str),
 }
 
 
-def text_codec(kind):
-    """Returns the functions that read and write a value in the form of Flink's casts to text."""
+def convert(kind, direction):
+    """Returns a function that reads (direction 0) or writes (1) the encoding of a value in Flink,
+    as JSON that is parsed already (flink/planner/types.h)."""
     if kind[0] == "LIST":
-        readers, writers = map(itertools.repeat, text_codec(kind[1]))
-        return lambda text: unpack(text, readers), lambda values: pack(values, writers)
-    if kind[0] == "STRUCT":
-        names = list(map(urllib.parse.unquote, kind[1]))
-        readers, writers = zip(*map(text_codec, kind[1].values()))
-        return (lambda text: dict(zip(names, unpack(text, readers))),
-                lambda row: pack(row.values(), writers))
-    return TEXT_CODECS[kind[0]]
+        element = convert(kind[1], direction)
+        def function(values):
+            return [element(one) for one in values]
+    elif kind[0] == "STRUCT":
+        fields = {urllib.parse.unquote(name): convert(one, direction)
+                  for name, one in kind[1].items()}
+        def function(row):
+            return {name: field(one) for (name, field), one in zip(fields.items(), row.values())}
+    elif kind[0] == "MAP":
+        key, value = (convert(one, direction) for one in kind[1:])
+        def function(pairs):
+            return {key(name): value(one) for name, one in pairs.items()}
+    else:
+        function = TEXT_CODECS[kind[0]][direction]
+    return lambda one: None if one is None else function(one)
 
 
 class FlinkFunction:
@@ -744,8 +745,8 @@ class FlinkFunction:
     def __init__(self, description, count_skipped):
         self.label, self.count_skipped = description["label"], count_skipped
         self.has_skipped = False
-        result, *parameters = map(text_codec, description["signature"])
-        self.write, self.readers = result[1], [read for read, _ in parameters]
+        result, *parameters = description["signature"]
+        self.write, self.readers = convert(result, 1), [convert(one, 0) for one in parameters]
         self.function = self.reporting(Function, description)
 
     def __call__(self, arguments):
@@ -754,14 +755,15 @@ class FlinkFunction:
 
     def call(self, arguments):
         function = self.function
-        encoded = function.evaluate([[one] for one in unpack(arguments, self.readers)], 1)
+        values = zip(self.readers, json.loads(arguments).values())
+        encoded = function.evaluate([[read(one)] for read, one in values], 1)
         if function.failures:
             self.count_skipped()
             if not self.has_skipped:
                 print(f"{self.label} has skipped a row:\n{function.first_failure}", file=sys.stderr)
             self.has_skipped = True
         value, = function.result.read(Bytes(encoded), 1)
-        return None if value is None else self.write(value)
+        return json.dumps([self.write(value)])
 
     def reporting(self, call, argument):
         try:

@@ -3,77 +3,73 @@
 
 #include <duckdb/planner/expression/bound_between_expression.hpp>
 
-#include <algorithm>
-#include <cmath>
-#include <map>
-
-#include "base/text.h"
 #include "programs/stream/engine/kernel/function_statement.h"
+#include "programs/stream/engine/kernel/program_body.h"
+#include "programs/stream/engine/kernel/time_column_tracker.h"
 
 namespace quorate::stream::kernel {
 namespace {
 
-// A DuckDB function, and a Flink expression that computes the same result.
 struct FlinkFunctionMapping {
-  std::string_view name;
-  // The supported signatures, separated by spaces, with one letter per argument type (see
-  // type_code()). For example, "ii" stands for two integers.
+  std::string_view names;  // in DuckDB, separated by spaces
+  // The signatures, separated by spaces, with one letter per argument (see argument_code()). For
+  // example, "ii" stands for two integers, and "s*" for any number of strings.
   std::string_view overloads;
-  std::string_view sql_template;  // $1 and $2 stand for the arguments
+  // Flink's SQL, in which $1 and $2 stand for the arguments. If it is empty, the function has the
+  // same name in flink/java/Functions.java.
+  std::string_view sql = {};
 };
 
-// Flink extracts date and time fields incorrectly before 1970, so they are parsed from the output
-// of DATE_FORMAT instead. The format letter A stands for the milliseconds of the day.
-constexpr std::string_view kFlinkMillis =
-    "(CAST(TIMESTAMPDIFF(DAY, DATE '1970-01-01', CAST(DATE_FORMAT($1, 'uuuu-MM-dd') AS DATE)) "
-    "AS BIGINT) * 86400000 + CAST(DATE_FORMAT($1, 'A') AS BIGINT))";
-
-// Integer overflow is an error in DuckDB, but wraps around in Flink. So integer arithmetic is done
-// in DECIMAL, and the result is cast to a string and then to an integer: only the cast from a
-// string fails on overflow. TRIM keeps Flink's optimizer from merging the two casts.
 constexpr FlinkFunctionMapping kFlinkFunctions[] = {
-    {"+", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) + $2 AS STRING))"},
-    {"-", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) - $2 AS STRING))"},
-    {"-", "i", "TRIM(CAST(- CAST($1 AS DECIMAL(19, 0)) AS STRING))"},
-    {"*", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) * $2 AS STRING))"},
-    {"//", "ii", "TRIM(CAST(TRUNCATE(CAST($1 AS DECIMAL(19, 0)) / $2, 0) AS STRING))"},
-    {"abs", "i", "TRIM(CAST(ABS(CAST($1 AS DECIMAL(19, 0))) AS STRING))"},
-    {"+", "nn dd tv", "$1 + $2"},
-    {"-", "nn dd tv", "$1 - $2"},
-    {"-", "n d", "- $1"},
-    {"*", "nn dd", "$1 * $2"},
+    {"+ - *", "ii nn"},  // Flink's own operators do not report an overflow
+    {"- abs", "i n"},
+    {"// %", "ii"},
+    {"floor ceil", "n"},
+    {"round", "n d ni di"},
+    {"sqrt", "d"},
+    {"greatest least", "i* n* d* s* t* a*"},
+    {"+", "dd tv", "$1 + $2"},
+    {"-", "dd tv", "$1 - $2"},
+    {"-", "d", "- $1"},
+    {"*", "dd", "$1 * $2"},
     {"/", "dd", "$1 / $2"},
-    {"%", "ii", "MOD($1, $2)"},
-    {"abs", "n d", "ABS($1)"},
-    {"floor", "n d", "FLOOR($1)"},
-    {"ceil", "n d", "CEIL($1)"},
-    {"round", "n d", "ROUND($1, 0)"},
+    {"abs", "d", "ABS($1)"},
+    {"floor", "d", "FLOOR($1)"},
+    {"ceil", "d", "CEIL($1)"},
+    {"ln", "d", "LN($1)"},
+    {"log10", "d", "LOG10($1)"},
+    {"exp", "d", "EXP($1)"},
+
+    {"lower upper trim", "s"},
+    {"left right", "si"},
+    {"substr substring", "si sii"},
+    {"replace", "sss"},
+    {"concat", "s*"},
     {"||", "ss", "$1 || $2"},
-    {"length", "s", "CHAR_LENGTH($1)"},
-    // Java lowercases the Greek sigma and the dotted I by special rules, so replace them first.
-    {"lower", "s", "LOWER(REPLACE(REPLACE($1, U&'\\03A3', U&'\\03C3'), U&'\\0130', 'i'))"},
-    {"prefix", "ss", "STARTSWITH($1, $2)"},
-    {"starts_with", "ss", "STARTSWITH($1, $2)"},
-    {"suffix", "ss", "ENDSWITH($1, $2)"},
+    {"length len", "s", "CHAR_LENGTH($1)"},
+    {"prefix starts_with", "ss", "STARTSWITH($1, $2)"},
+    {"suffix ends_with", "ss", "ENDSWITH($1, $2)"},
     {"contains", "ss", "POSITION($2 IN $1) > 0"},
-    {"year", "t", "DATE_FORMAT($1, 'u')"},
-    {"month", "t", "DATE_FORMAT($1, 'M')"},
-    {"day", "t", "DATE_FORMAT($1, 'd')"},
-    {"hour", "t", "DATE_FORMAT($1, 'H')"},
-    {"minute", "t", "DATE_FORMAT($1, 'm')"},
-    {"second", "t", "DATE_FORMAT($1, 's')"},
-    {"epoch_ms", "t",
-     "ROUND(CAST(TIMESTAMPDIFF(DAY, DATE '1970-01-01', CAST(DATE_FORMAT($1, 'uuuu-MM-dd') AS "
-     "DATE)) "
-     "AS BIGINT) * 86400000 + CAST(DATE_FORMAT($1, 'N') AS BIGINT) * 0.000001, 0)"},
+    {"md5", "s", "MD5($1)"},
+
+    {"year month day dayofweek hour minute second epoch epoch_us", "t"},
+    {"epoch_ms", "t i"},
+    {"date_trunc", "ut"},
+    {"date_diff", "utt"},
     {"stream_is_time", "t", "$1 IS NOT NULL"},
     {"stream_window_end", "tv", "$1 + $2"}};
 
-// If the exact result of decimal arithmetic needs more than 38 digits, Flink rounds it to this
-// scale.
-constexpr uint8_t kFlinkScaleMax = 6;
+// The casts of Functions.java, and those that Flink does exactly: the source, then the target.
+constexpr std::string_view kJavaCasts = "ii in ni nn nd di is ts as ta at";
+constexpr std::string_view kFlinkCasts = "id fd zt tz";
 
-// Returns the letter that stands for `type` in signatures such as FlinkFunctionMapping::overloads.
+// It is thrown for a part of an expression that Flink cannot compute.
+struct NeedsDuckDb {};
+
+bool is_listed_in(std::string_view words, std::string_view word) {
+  return (" " + std::string(words) + " ").find(" " + std::string(word) + " ") != std::string::npos;
+}
+
 char type_code(const duckdb::LogicalType& type) {
   using enum duckdb::LogicalTypeId;
   switch (type.id()) {
@@ -83,390 +79,332 @@ char type_code(const duckdb::LogicalType& type) {
     case BIGINT: return 'i';
     case HUGEINT:
     case DECIMAL: return 'n';
+    case FLOAT: return 'f';
     case DOUBLE: return 'd';
-    case VARCHAR: return 's';
+    case VARCHAR: return type.IsJSONType() ? '?' : 's';
     case TIMESTAMP: return 't';
+    case TIMESTAMP_TZ: return 'z';
     case DATE: return 'a';
-    case INTERVAL: return 'v';
     default: return '?';
   }
 }
 
-std::string fill_template(std::string_view sql_template,
-                          const std::vector<std::string>& arguments) {
+// Returns the length of an interval if it is a constant number of milliseconds.
+std::optional<Time> constant_duration(const duckdb::Expression& interval) {
+  if (interval.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
+      interval.GetReturnType().id() != duckdb::LogicalTypeId::INTERVAL) {
+    return std::nullopt;
+  }
+  const duckdb::Value& value = interval.Cast<duckdb::BoundConstantExpression>().GetValue();
+  if (value.IsNull() || value.GetValue<duckdb::interval_t>().months != 0) {
+    return std::nullopt;
+  }
+  const Time length = duckdb::Interval::GetMicro(value.GetValue<duckdb::interval_t>());
+  return length % kFlinkTimeUnit == 0 ? std::optional(length) : std::nullopt;
+}
+
+// Besides type_code(), v is a constant duration, and u the name of a unit of time.
+char argument_code(const std::string& function, const duckdb::Expression& argument) {
+  if (function.starts_with("date_") &&
+      argument.GetExpressionClass() == duckdb::ExpressionClass::BOUND_CONSTANT &&
+      is_listed_in("'second' 'minute' 'hour' 'day'", argument.ToString())) {
+    return 'u';
+  }
+  return constant_duration(argument) ? 'v' : type_code(argument.GetReturnType());
+}
+
+const FlinkFunctionMapping& mapping_of(const duckdb::BoundFunctionExpression& call) {
+  const std::string name = call.Function().GetName().GetIdentifierName();
+  std::string codes;
+  for (const auto& child : call.GetChildren()) {
+    codes += argument_code(name, *child);
+  }
+  const bool is_uniform = !codes.empty() && codes.find_first_not_of(codes[0]) == std::string::npos;
+  for (const FlinkFunctionMapping& mapping : kFlinkFunctions) {
+    if (is_listed_in(mapping.names, name) && !is_external_call(call) &&
+        (is_listed_in(mapping.overloads, codes) ||
+         (is_uniform && is_listed_in(mapping.overloads, codes.substr(0, 1) + "*")))) {
+      return mapping;
+    }
+  }
+  throw NeedsDuckDb();
+}
+
+std::string fill_template(std::string_view sql, const std::vector<std::string>& arguments) {
   std::string text;
-  for (size_t at = 0; at < sql_template.size(); ++at) {
-    if (sql_template[at] == '$') {
-      text += arguments.at(static_cast<size_t>(sql_template[++at] - '1'));
+  for (size_t at = 0; at < sql.size(); ++at) {
+    if (sql[at] == '$') {
+      text += arguments.at(static_cast<size_t>(sql[++at] - '1'));
     } else {
-      text += sql_template[at];
+      text += sql[at];
     }
   }
   return text;
 }
 
-std::string cast_in_flink(const std::string& value, const duckdb::LogicalType& type) {
-  return "CAST(" + value + " AS " + flink_type_of(type) + ")";
+bool may_fail(const duckdb::Expression& expression) {
+  if (const auto* const call = as_call(expression, "struct_extract")) {
+    return may_fail(*call->GetChildren()[0]);
+  }
+  return expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_COLUMN_REF &&
+         expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT;
 }
 
-// Returns the number of digits before the decimal point of an integer or a DECIMAL.
-int integer_digits(const duckdb::LogicalType& type) {
-  uint8_t width = 0;
-  uint8_t scale = 0;
-  (void)type.GetDecimalProperties(width, scale);
-  return std::min<int>(width, 38) - scale;
-}
+// Translates an expression without the help of DuckDB, or throws NeedsDuckDb.
+class NativeTranslator {
+ public:
+  explicit NativeTranslator(const FlinkColumnNamer& names) : names_(names) {}
 
-// Returns true if decimal arithmetic with this result type can overflow. DuckDB normally chooses a
-// type that is wide enough, but caps the width at 18 digits (64 bits) or 38 digits (128 bits).
-bool may_overflow(const duckdb::LogicalType& result) {
-  const int width = result.IsIntegral() ? 38 : duckdb::DecimalType::GetWidth(result);
-  return width == 18 || width == 38;
-}
-
-// Returns Flink SQL that casts `value` to `type` and fails the job on overflow, where Flink's own
-// CAST would return NULL. `estimate` is SQL that computes the same number as a DOUBLE.
-//
-// The SQL compares `estimate` with the smallest number that overflows. For DECIMAL(3, 1), this
-// limit is 99.95, which rounds to 100.0. The limit is lowered slightly, as a DOUBLE is not exact.
-std::string checked_decimal(const std::string& value, const std::string& estimate,
-                            const duckdb::LogicalType& type) {
-  const int scale = type.IsIntegral() ? 0 : duckdb::DecimalType::GetScale(type);
-  const double limit = std::pow(10.0, integer_digits(type)) - std::pow(10.0, -scale) / 2;
-  return flink_overflow_check(limit * (1 - 1e-15), estimate, cast_in_flink(value, type),
-                              flink_type_of(type));
-}
-
-std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkColumnNamer& names) {
-  const duckdb::Expression& child = duckdb::BoundCastExpression::Child(cast);
-  const duckdb::LogicalType& type = cast.GetReturnType();
-  const std::string type_codes = {type_code(child.GetReturnType()), type_code(type)};
-  const bool is_known =
-      std::string_view("ii in id is ni nn nd di ta at").find(type_codes) != std::string_view::npos;
-  if (!is_known || duckdb::BoundCastExpression::IsTryCast(cast)) {
-    throw_unsupported_in_flink(std::string(is_known ? "TRY_CAST" : "a cast") + " from " +
-                               child.GetReturnType().ToString() + " to " + type.ToString());
-  }
-  std::string value = flink_expression(child, names);
-  // Flink truncates in a cast to an integer. DuckDB rounds, and for a DOUBLE rounds ties to even.
-  if (type_codes == "di") {
-    value = flink_overflow_check(
-        0x1p63, value,
-        fill_template("CAST(CASE WHEN $1 - FLOOR($1) = 0.5 THEN 2 * ROUND($1 / 2, 0) "
-                      "ELSE ROUND($1, 0) END AS BIGINT)",
-                      {value}),
-        "BIGINT");
-  } else if (type_codes == "ni") {
-    value = "ROUND(" + value + ", 0)";
-  } else if (type_codes == "ta") {
-    value = "DATE_FORMAT(" + value + ", 'uuuu-MM-dd')";
-  }
-  const bool is_exact = type_codes[1] == 'i' || type_codes[1] == 'n';
-  if (!is_exact ||
-      (type_codes != "di" && integer_digits(child.GetReturnType()) < integer_digits(type))) {
-    return cast_in_flink(value, type);
-  }
-  if (type_codes[1] == 'i') {
-    return cast_in_flink("TRIM(CAST(" + value + " AS STRING))", type);
-  }
-  return checked_decimal(value, "CAST(" + value + " AS DOUBLE)", type);
-}
-
-std::string flink_operand(const duckdb::Expression& operand, const FlinkColumnNamer& names) {
-  if (operand.GetReturnType().IsNested()) {
-    throw_unsupported_in_flink("a comparison of structs or lists");
-  }
-  const std::string value = flink_expression(operand, names);
-  if (type_code(operand.GetReturnType()) == 'd') {
-    return flink_comparable(value);
-  }
-  return value;
-}
-
-std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expression& left,
-                             const duckdb::Expression& right, const FlinkColumnNamer& names) {
-  // DuckDB orders strings by UTF-8 bytes, but Flink by UTF-16 code units. To get DuckDB's order,
-  // compare their hex encodings.
-  const std::string op = duckdb::ExpressionTypeToOperator(type);
-  if (type_code(left.GetReturnType()) == 's' && (op[0] == '<' || op[0] == '>')) {
-    return "(HEX(" + flink_expression(left, names) + ") " + op + " HEX(" +
-           flink_expression(right, names) + "))";
-  }
-  return "(" + flink_operand(left, names) + " " +
-         (type == duckdb::ExpressionType::COMPARE_NOTEQUAL ? "<>" : op) + " " +
-         flink_operand(right, names) + ")";
-}
-
-// If the call rounds a timestamp down to a multiple of a fixed interval, as date_trunc() and the
-// start of a window do, returns that interval. Otherwise returns 0.
-Time floor_interval(const std::string& name, const duckdb::BoundFunctionExpression& call) {
-  static const std::map<std::string, Time> kSeconds = {
-      {"'second'", 1}, {"'minute'", 60}, {"'hour'", 3'600}, {"'day'", 86'400}};
-  if (name == "stream_window_begin") {
-    return flink_duration(*call.GetChildren()[1]);
-  }
-  const bool truncates = name == "date_trunc" && type_code(call.GetReturnType()) == 't' &&
-                         type_code(call.GetChildren().back()->GetReturnType()) == 't' &&
-                         call.GetChildren()[0]->IsFoldable();
-  const auto unit = truncates ? kSeconds.find(call.GetChildren()[0]->ToString()) : kSeconds.end();
-  if (unit == kSeconds.end()) {
-    return 0;
-  }
-  return unit->second * 1'000'000;
-}
-
-std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkColumnNamer& names) {
-  const std::string name = call.Function().GetName().GetIdentifierName();
-  const auto& children = call.GetChildren();
-  if (const Time length = floor_interval(name, call); length > 0) {
-    return flink_floor(flink_expression(*children[name == "date_trunc" ? 1 : 0], names), length);
-  }
-  std::string type_codes;
-  std::string types;
-  for (const auto& child : children) {
-    type_codes += type_code(child->GetReturnType());
-    if (!types.empty()) {
-      types += ", ";
+  [[nodiscard]] std::string translate(const duckdb::Expression& expression) const {
+    using enum duckdb::ExpressionClass;
+    switch (expression.GetExpressionClass()) {
+      case BOUND_COLUMN_REF:
+        return names_(expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
+      case BOUND_CONSTANT:
+        return flink_constant(expression.Cast<duckdb::BoundConstantExpression>().GetValue());
+      case BOUND_FUNCTION: return function(expression.Cast<duckdb::BoundFunctionExpression>());
+      case BOUND_CASE: return branches(expression.Cast<duckdb::BoundCaseExpression>());
+      case BOUND_CONJUNCTION:
+      case BOUND_OPERATOR: return operation(expression);
+      default: throw NeedsDuckDb();
     }
-    types += child->GetReturnType().ToString();
   }
-  if (name == "epoch_ms" && type_codes == "i") {
-    return flink_timestamp(flink_expression(*children[0], names));
+
+ private:
+  [[nodiscard]] std::vector<std::string> arguments_of(const duckdb::Expression& expression) const {
+    std::vector<std::string> values;
+    duckdb::ExpressionIterator::EnumerateChildren(
+        expression, [&](const duckdb::Expression& child) { values.push_back(translate(child)); });
+    return values;
   }
-  const duckdb::LogicalType& type = call.GetReturnType();
-  const bool is_exact = type.id() != duckdb::LogicalTypeId::DECIMAL ||
-                        duckdb::DecimalType::GetScale(type) <= kFlinkScaleMax;
-  for (const FlinkFunctionMapping& mapping : kFlinkFunctions) {
-    if (mapping.name != name || !is_exact ||
-        (" " + std::string(mapping.overloads) + " ").find(" " + type_codes + " ") ==
-            std::string::npos) {
-      continue;
+
+  [[nodiscard]] std::string branches(const duckdb::BoundCaseExpression& expression) const {
+    std::string text = "(CASE";
+    for (const duckdb::BoundCaseCheck& check : expression.CaseChecks()) {
+      text += " WHEN " + translate(*check.when_expr) + " THEN " + translate(*check.then_expr);
     }
+    return text + " ELSE " + translate(expression.Else()) + " END)";
+  }
+
+  [[nodiscard]] std::string function(const duckdb::BoundFunctionExpression& call) const {
+    using Between = duckdb::BoundBetweenExpression;
+    using Comparison = duckdb::BoundComparisonExpression;
+    const std::string name = call.Function().GetName().GetIdentifierName();
+    const auto& children = call.GetChildren();
+    if (duckdb::BoundCastExpression::IsCast(call)) {
+      return cast(call);
+    }
+    if (Comparison::IsComparison(call)) {
+      return compare(call.GetExpressionType(), Comparison::Left(call), Comparison::Right(call));
+    }
+    if (call.GetExpressionType() == duckdb::ExpressionType::COMPARE_BETWEEN) {
+      const duckdb::Expression& input = Between::Input(call);
+      return "(" + compare(Between::LowerComparisonType(call), input, Between::LowerBound(call)) +
+             " AND " +
+             compare(Between::UpperComparisonType(call), input, Between::UpperBound(call)) + ")";
+    }
+    if (name == "stream_window_begin") {
+      return flink_floor(translate(*children[0]), flink_duration(*children[1]));
+    }
+    if (name == "struct_pack" || name == "row" || name == "list_value") {
+      return flink_call("pack", flink_descriptor(call.GetReturnType()), arguments_of(call));
+    }
+    return name == "struct_extract" ? field(call) : mapped(call);
+  }
+
+  [[nodiscard]] std::string mapped(const duckdb::BoundFunctionExpression& call,
+                                   const std::string& prefix = "") const {
+    const FlinkFunctionMapping& mapping = mapping_of(call);
     std::vector<std::string> arguments;
-    for (const auto& child : children) {
-      if (type_code(child->GetReturnType()) == 'v') {
-        arguments.push_back(flink_interval(flink_duration(*child)));
-      } else {
-        arguments.push_back(flink_expression(*child, names));
-      }
+    for (const auto& child : call.GetChildren()) {
+      const auto duration = constant_duration(*child);
+      arguments.push_back(duration ? flink_interval(*duration) : translate(*child));
     }
-    const std::string value = fill_template(mapping.sql_template, arguments);
-    if (type_codes == "nn" && may_overflow(type)) {
-      return checked_decimal(
-          value, fill_template("CAST($1 AS DOUBLE) " + name + " CAST($2 AS DOUBLE)", arguments),
-          type);
+    if (mapping.sql.empty()) {
+      return flink_call(prefix + call.Function().GetName().GetIdentifierName(),
+                        flink_descriptor(call.GetReturnType()), arguments);
     }
-    return cast_in_flink(value, type);
+    return "CAST(" + fill_template(mapping.sql, arguments) + " AS " +
+           flink_type_of(call.GetReturnType()) + ")";
   }
-  throw_unsupported_in_flink("the function " + name + "(" + types + ")" +
-                             (name == "error"
-                                  ? ". An INSERT calls error() implicitly if a value might be "
-                                    "rounded to fit its column. To avoid that, write a cast"
-                                  : ""));
-}
 
-// Translates a call that builds or reads a struct or a list. Returns "" for other calls.
-std::string flink_nested_call(const duckdb::BoundFunctionExpression& call,
-                              const FlinkColumnNamer& names) {
-  const std::string name = call.Function().GetName().GetIdentifierName();
-  const auto& children = call.GetChildren();
-  if (name == "struct_pack" || name == "list_value") {
-    std::string elements = "''";
-    for (const auto& child : children) {
-      elements += " || " + flink_packed(flink_expression(*child, names), child->GetReturnType());
+  [[nodiscard]] std::string field(const duckdb::BoundFunctionExpression& call) const {
+    const duckdb::Expression& value = *call.GetChildren()[0];
+    const duckdb::Expression& name = *call.GetChildren()[1];
+    if (name.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
+        type_code(name.GetReturnType()) != 's') {
+      throw NeedsDuckDb();
     }
-    return cast_in_flink(elements, call.GetReturnType());
+    const std::string wanted = name.Cast<duckdb::BoundConstantExpression>().GetValue().ToString();
+    return flink_member(translate(value),
+                        duckdb::StructType::GetChildIndexUnsafe(value.GetReturnType(), wanted),
+                        call.GetReturnType());
   }
-  if (name != "struct_extract" ||
-      children[1]->GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT) {
-    return "";
-  }
-  const std::string wanted =
-      lower_case(children[1]->Cast<duckdb::BoundConstantExpression>().GetValue().ToString());
-  const auto& fields = duckdb::StructType::GetChildTypes(children[0]->GetReturnType());
-  for (size_t i = 0; i < fields.size(); ++i) {
-    if (equals_ignore_case(fields[i].first.GetIdentifierName(), wanted)) {
-      return flink_unpacked("SPLIT_INDEX(" + flink_expression(*children[0], names) + ", ',', " +
-                                std::to_string(i) + ")",
-                            call.GetReturnType());
-    }
-  }
-  return "";
-}
 
-std::string flink_function(const duckdb::BoundFunctionExpression& call,
-                           const FlinkColumnNamer& names) {
-  using Between = duckdb::BoundBetweenExpression;
-  using Comparison = duckdb::BoundComparisonExpression;
-  if (duckdb::BoundCastExpression::IsCast(call)) {
-    return flink_cast(call, names);
-  }
-  if (Comparison::IsComparison(call)) {
-    return flink_comparison(call.GetExpressionType(), Comparison::Left(call),
-                            Comparison::Right(call), names);
-  }
-  if (is_external_call(call)) {
-    throw_unsupported_in_flink("get_key(), or a Python function in the condition of a join");
-  }
-  if (std::string nested = flink_nested_call(call, names); !nested.empty()) {
-    return nested;
-  }
-  if (call.GetExpressionType() != duckdb::ExpressionType::COMPARE_BETWEEN) {
-    return flink_call(call, names);
-  }
-  return "(" +
-         flink_comparison(Between::LowerComparisonType(call), Between::Input(call),
-                          Between::LowerBound(call), names) +
-         " AND " +
-         flink_comparison(Between::UpperComparisonType(call), Between::Input(call),
-                          Between::UpperBound(call), names) +
-         ")";
-}
-
-std::string flink_operator(const duckdb::Expression& expression, const FlinkColumnNamer& names) {
-  using enum duckdb::ExpressionType;
-  const bool is_comparison = expression.GetExpressionType() == COMPARE_IN ||
-                             expression.GetExpressionType() == COMPARE_NOT_IN;
-  std::vector<std::string> values;
-  duckdb::ExpressionIterator::EnumerateChildren(expression, [&](const duckdb::Expression& child) {
-    values.push_back(is_comparison ? flink_operand(child, names) : flink_expression(child, names));
-  });
-  const auto joined = [&values](size_t first, const std::string& separator) {
-    std::string text = values.at(first);
-    for (size_t i = first + 1; i < values.size(); ++i) {
-      text += separator + values[i];
+  [[nodiscard]] std::string cast(const duckdb::BoundFunctionExpression& call) const {
+    const duckdb::Expression& child = duckdb::BoundCastExpression::Child(call);
+    const duckdb::LogicalType& type = call.GetReturnType();
+    const std::string codes = {type_code(child.GetReturnType()), type_code(type)};
+    if (is_listed_in(kFlinkCasts, codes) || codes == "ss") {
+      return "CAST(" + translate(child) + " AS " + flink_type_of(type) + ")";
     }
-    return "(" + text + ")";
-  };
+    if (!is_listed_in(kJavaCasts, codes)) {
+      throw NeedsDuckDb();
+    }
+    return flink_call(duckdb::BoundCastExpression::IsTryCast(call) ? "try cast" : "cast",
+                      flink_descriptor(type), {translate(child)});
+  }
+
+  // Flink has other rules for NaN, and orders strings by their UTF-16 code units.
+  [[nodiscard]] std::string compare(duckdb::ExpressionType comparison,
+                                    const duckdb::Expression& left,
+                                    const duckdb::Expression& right) const {
+    const duckdb::LogicalType& type = left.GetReturnType();
+    const std::string op = comparison == duckdb::ExpressionType::COMPARE_NOTEQUAL
+                               ? "<>"
+                               : duckdb::ExpressionTypeToOperator(comparison);
+    const bool is_order = op != "<>" && (op[0] == '<' || op[0] == '>');
+    const bool is_plain = is_order ? !type.IsFloating() && flink_type_of(type) != "STRING"
+                                   : is_groupable_in_flink(type) && !type.IsNested();
+    if (is_plain) {
+      return "(" + translate(left) + " " + op + " " + translate(right) + ")";
+    }
+    if (is_encoded_in_flink(type) || op.starts_with("IS")) {
+      throw NeedsDuckDb();
+    }
+    return "(" + flink_call("compare", R"("INTEGER")", {translate(left), translate(right)}) + " " +
+           op + " 0)";
+  }
+
   // IN is written as a chain of ORs, because Flink would turn a long IN list into a join.
-  const auto is_in = [&] {
-    return "(" + values[0] + " = " + joined(1, " OR " + values[0] + " = ").substr(1);
-  };
-  switch (expression.GetExpressionType()) {
-    case CONJUNCTION_AND: return joined(0, " AND ");
-    case CONJUNCTION_OR: return joined(0, " OR ");
-    case OPERATOR_NOT: return "(NOT " + values[0] + ")";
-    case OPERATOR_IS_NULL: return "(" + values[0] + " IS NULL)";
-    case OPERATOR_IS_NOT_NULL: return "(" + values[0] + " IS NOT NULL)";
-    case OPERATOR_COALESCE: return "COALESCE" + joined(0, ", ");
-    case COMPARE_IN: return is_in();
-    case COMPARE_NOT_IN: return "(NOT " + is_in() + ")";
-    default: throw_unsupported_in_flink("the expression " + expression.ToString());
+  [[nodiscard]] std::string is_in(const duckdb::BoundOperatorExpression& expression) const {
+    const auto& children = expression.GetChildren();
+    std::string text = "(FALSE";
+    for (size_t i = 1; i < children.size(); ++i) {
+      text += " OR " + compare(duckdb::ExpressionType::COMPARE_EQUAL, *children[0], *children[i]);
+    }
+    return text + ")";
   }
+
+  // A source that skips errors wraps its event time in TRY(), where DuckDB would be slow.
+  [[nodiscard]] std::string attempt(const duckdb::Expression& operand) const {
+    const auto* const call = as_call(operand, "epoch_ms");
+    if (call == nullptr || may_fail(*call->GetChildren()[0])) {
+      throw NeedsDuckDb();
+    }
+    return mapped(*call, "try ");
+  }
+
+  [[nodiscard]] std::string operation(const duckdb::Expression& expression) const {
+    using enum duckdb::ExpressionType;
+    const auto joined = [&](const std::string& separator) {
+      return "(" + duckdb::StringUtil::Join(arguments_of(expression), separator) + ")";
+    };
+    switch (expression.GetExpressionType()) {
+      case CONJUNCTION_AND: return joined(" AND ");
+      case CONJUNCTION_OR: return joined(" OR ");
+      case OPERATOR_NOT: return "(NOT " + joined("") + ")";
+      case OPERATOR_IS_NULL: return "(" + joined("") + " IS NULL)";
+      case OPERATOR_IS_NOT_NULL: return "(" + joined("") + " IS NOT NULL)";
+      case OPERATOR_COALESCE: return "COALESCE" + joined(", ");
+      case COMPARE_IN: return is_in(expression.Cast<duckdb::BoundOperatorExpression>());
+      case COMPARE_NOT_IN:
+        return "(NOT " + is_in(expression.Cast<duckdb::BoundOperatorExpression>()) + ")";
+      case OPERATOR_TRY:
+        return attempt(*expression.Cast<duckdb::BoundOperatorExpression>().GetChildren()[0]);
+      default: throw NeedsDuckDb();
+    }
+  }
+
+  const FlinkColumnNamer& names_;
+};
+
+std::optional<std::string> translate_natively(const duckdb::Expression& expression,
+                                              const FlinkColumnNamer& names) {
+  try {
+    return NativeTranslator(names).translate(expression);
+  } catch (const NeedsDuckDb&) {
+    return std::nullopt;
+  }
+}
+
+void fold_constants(duckdb::ClientContext& context,
+                    duckdb::unique_ptr<duckdb::Expression>& expression) {
+  duckdb::Value value;
+  if (expression->IsFoldable() &&
+      duckdb::ExpressionExecutor::TryEvaluateScalar(context, *expression, value)) {
+    expression = constant(std::move(value));
+    return;
+  }
+  duckdb::ExpressionIterator::EnumerateChildren(
+      *expression,
+      [&](duckdb::unique_ptr<duckdb::Expression>& child) { fold_constants(context, child); });
 }
 
 }  // namespace
 
-void throw_unsupported_in_flink(const std::string& feature) {
-  throw duckdb::BinderException("%s", flink_unsupported_message(feature));
+std::string flink_expression(const duckdb::Expression& expression, const FlinkColumnNamer& names,
+                             const DuckDbCaller& caller) {
+  if (const auto sql = translate_natively(expression, names)) {
+    return *sql;
+  }
+  return flink_member(call_duckdb({&expression}, names, caller), 0, expression.GetReturnType());
 }
 
-std::string flink_expression(const duckdb::Expression& expression, const FlinkColumnNamer& names) {
-  switch (expression.GetExpressionClass()) {
-    case duckdb::ExpressionClass::BOUND_COLUMN_REF:
-      return names(expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
-    case duckdb::ExpressionClass::BOUND_CONSTANT:
-      return flink_constant(expression.Cast<duckdb::BoundConstantExpression>().GetValue());
-    case duckdb::ExpressionClass::BOUND_FUNCTION:
-      return flink_function(expression.Cast<duckdb::BoundFunctionExpression>(), names);
-    case duckdb::ExpressionClass::BOUND_CASE: {
-      const auto& case_expression = expression.Cast<duckdb::BoundCaseExpression>();
-      std::string text = "(CASE";
-      for (const duckdb::BoundCaseCheck& check : case_expression.CaseChecks()) {
-        text += " WHEN " + flink_expression(*check.when_expr, names) + " THEN " +
-                flink_expression(*check.then_expr, names);
-      }
-      return text + " ELSE " + flink_expression(case_expression.Else(), names) + " END)";
-    }
-    default: return flink_operator(expression, names);
-  }
+bool needs_duckdb(const duckdb::Expression& expression) {
+  return !translate_natively(expression, [](const duckdb::ColumnBinding&) { return "c"; });
 }
 
-std::string flink_constant(const duckdb::Value& value) {
-  if (value.type().IsNested() && !value.IsNull()) {
-    throw_unsupported_in_flink("a constant of the type " + value.type().ToString());
+FlinkValue translate_value(duckdb::ClientContext& context, const FlinkValues& columns,
+                           const std::string& sql, const std::string& result) {
+  std::string row = "0 AS \"$row\"";
+  std::vector<std::string> names = {"0"};
+  for (const auto& [name, column] : columns) {
+    add_item(row, "NULL::" + column.type + " AS " + duckdb::SQLIdentifier::ToString(name));
+    names.push_back(column.sql);
   }
-  const char code = type_code(value.type());
-  if (value.IsNull() || code == 'i' || code == '?') {
-    return cast_in_flink(value.ToString(), value.type());
+  duckdb::Parser parser(context);
+  parser.ParseQuery("SELECT " + sql + " FROM (SELECT " + row + ")");
+  duckdb::Planner planner(context);
+  planner.CreatePlan(std::move(parser.statements[0]));
+  if (planner.plan->children[0]->type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION) {
+    throw_unsupported_in_flink("the expression " + sql + " in the definition of a table");
   }
-  const std::string text = value.ToString();
-  const bool is_time = code == 't' || code == 'a';
-  if ((is_time && (text.find('-') != 4 || text.ends_with(')'))) ||
-      (value.type().IsIntegral() && text.size() - text.starts_with('-') > 38) ||
-      (code == 'd' && !std::isfinite(value.GetValue<double>()))) {
-    throw_unsupported_in_flink("the value " + text);
-  }
-  return cast_in_flink(flink_string(text), value.type());
+  auto& expression = planner.plan->expressions[0];
+  fold_constants(context, expression);
+  const duckdb::LogicalType& type = expression->GetReturnType();
+  const auto name_of = [&names](const duckdb::ColumnBinding& column) {
+    return names.at(column.column_index.GetIndex());
+  };
+  std::string join;
+  const DuckDbCaller in_batches = [&](const std::string& arguments) {
+    join = duckdb_join(arguments, result);
+    return result;
+  };
+  return {.sql = flink_expression(*expression, name_of,
+                                  result.empty() ? call_duckdb_by_row : in_batches),
+          .type = type.ToString(),
+          .flink_type = flink_type_of(type),
+          .descriptor = flink_descriptor(type),
+          .is_groupable = is_groupable_in_flink(type),
+          .may_fail = may_fail(*expression),
+          .join = join};
 }
 
-std::string flink_packed(const std::string& value, const duckdb::LogicalType& type) {
-  std::string text = "CAST(" + value + " AS STRING)";
-  if (type.IsNested() || type_code(type) == 's') {
-    text = "REPLACE(REPLACE(REPLACE(" + value + ", '%', '%25'), ',', '%2C'), '=', '%3D')";
-  }
-  return "COALESCE('=' || " + text + " || ',', ',')";
-}
-
-std::string flink_elements(const std::string& list) {
-  return "REGEXP_EXTRACT_ALL(" + list + ", '([^,]*+),', 1)";
-}
-
-std::string flink_unpacked(const std::string& element, const duckdb::LogicalType& type) {
-  std::string text = "SPLIT_INDEX(" + element + ", '=', 1)";
-  if (type.IsNested() || type_code(type) == 's') {
-    text = "REPLACE(REPLACE(REPLACE(" + text + ", '%3D', '='), '%2C', ','), '%25', '%')";
-  }
-  return cast_in_flink(text, type);
-}
-
-std::string flink_comparable(const std::string& number) {
-  return "CAST(REGEXP_REPLACE(REPLACE(CAST(" + number +
-         " AS STRING), 'NaN', 'Flink cannot compare NaN'), '^-0[.]0$', '0') AS DOUBLE)";
-}
-
-std::string flink_overflow_check(double limit, const std::string& estimate,
-                                 const std::string& value, const std::string& type) {
-  return "(CASE WHEN ABS(" + estimate + ") >= " + flink_constant(duckdb::Value::DOUBLE(limit)) +
-         " THEN " + flink_error("overflow of " + type, estimate, type) + " ELSE " + value + " END)";
-}
-
-std::string flink_type_of(const duckdb::LogicalType& type) {
-  if (type.id() == duckdb::LogicalTypeId::LIST) {
-    (void)flink_type_of(duckdb::ListType::GetChildType(type));
-    return kFlinkPackedType;
-  }
-  if (type.id() == duckdb::LogicalTypeId::STRUCT) {
-    for (const auto& field : duckdb::StructType::GetChildTypes(type)) {
-      (void)flink_type_of(field.second);
-    }
-    return kFlinkPackedType;
-  }
-  const std::string name = flink_type(type.IsJSONType() ? "VARCHAR" : type.ToString());
-  if (name.empty()) {
-    throw_unsupported_in_flink("the type " + type.ToString());
-  }
-  return name;
+std::string flink_comparable(const std::string& number, const duckdb::LogicalType& type) {
+  return flink_call("comparable", flink_descriptor(type), {number});
 }
 
 Time flink_duration(const duckdb::Expression& interval) {
-  if (interval.GetExpressionClass() == duckdb::ExpressionClass::BOUND_CONSTANT) {
-    const duckdb::Value& value = interval.Cast<duckdb::BoundConstantExpression>().GetValue();
-    if (!value.IsNull() && value.GetValue<duckdb::interval_t>().months == 0) {
-      const Time length = duckdb::Interval::GetMicro(value.GetValue<duckdb::interval_t>());
-      if (length % kFlinkTimeUnit == 0) {
-        return length;
-      }
-    }
+  if (const auto duration = constant_duration(interval)) {
+    return *duration;
   }
   throw_unsupported_in_flink("the interval " + interval.ToString() +
                              ", which is not a constant number of milliseconds");
 }
 
 std::string flink_floor(const std::string& time, Time length) {
-  const std::string millis = fill_template(kFlinkMillis, {time});
-  return fill_template("CAST(TO_TIMESTAMP_LTZ($1 - MOD(MOD($1, $2) + $2, $2), 3) AS TIMESTAMP(6))",
-                       {millis, "CAST(" + std::to_string(length / kFlinkTimeUnit) + " AS BIGINT)"});
+  return flink_call("window_begin", R"("TIMESTAMP")", {time, std::to_string(length)});
 }
 
 }  // namespace quorate::stream::kernel

@@ -4,12 +4,13 @@
 #include <duckdb/planner/expression_binder.hpp>
 
 #include <algorithm>
-#include <cmath>
 
+#include "base/crc.h"
 #include "programs/stream/engine/kernel/planner.h"
 #include "programs/stream/engine/kernel/program_body.h"
 #include "programs/stream/engine/kernel/rewrite.h"
-#include "programs/stream/flink/planner/expression.h"
+#include "programs/stream/flink/planner/aggregate.h"
+#include "programs/stream/flink/planner/fallback.h"
 #include "programs/stream/flink/planner/python.h"
 #include "programs/stream/flink/planner/relation.h"
 
@@ -21,54 +22,23 @@ using FlinkExpressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
 // The maximum ratio of size to slide for a sliding window whose time column is not a rowtime
 // (Flink's event time attribute). Such a window becomes a UNION ALL with one branch per slide.
 constexpr Time kFlinkSlidesMax = 60;
-// The maximum number of rows in an ordinary (non-stream) table. Its rows are inlined into the SQL
-// as constants, and Flink's planner is very slow if there are many.
-constexpr size_t kFlinkConstantRowsMax = 32;
-// The maximum number of rows with the same join key in an ordinary (non-stream) table. The join
-// becomes a UNION ALL with one branch per possible match.
-constexpr size_t kFlinkMatchesMax = 16;
+// The maximum size of an ordinary (non-stream) table as JSON. It travels in the job's parameters,
+// of which each operator gets a copy.
+constexpr size_t kFlinkTableBytesMax = 1 << 20;
+// The maximum number of rows with the same join key in an ordinary table. The join becomes a UNION
+// ALL with one branch per possible match.
+constexpr size_t kFlinkMatchesMax = 32;
 // Rows are numbered with Flink's top-n query, which needs a limit n. This limit keeps all rows.
 constexpr int64_t kFlinkAllRows = INT32_MAX;
-// Flink's SUM does not report an overflow of its 38 digits. So the job fails if a summed value has
-// more than 38 - kFlinkRowDigits digits, which leaves room to add up 10^kFlinkRowDigits values.
-constexpr int kFlinkRowDigits = 12;
 
-// Returns the index of the field of `rows` that holds the expression's value. Adds such a field if
-// there is none.
-size_t ensure_field_index(FlinkRelation& rows, const duckdb::Expression& expression) {
-  if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF) {
-    return field_index(rows.fields, expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
+// Prepares the field at `index` for use as a key, and returns `index`.
+size_t make_comparable(FlinkRelation& rows, size_t index, const duckdb::LogicalType& type) {
+  if (!type.IsFloating() && !is_groupable_in_flink(type)) {
+    throw_unsupported_in_flink("a key of the type " + type.ToString());
   }
-  duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
-      expression, [&rows](const duckdb::BoundColumnRefExpression& column) {
-        if (rows.fields[field_index(rows.fields, column.Binding())].is_window_bound()) {
-          rows.clear_session();
-        }
-      });
-  (void)rows.add(translate_expression(rows.fields, expression),
-                 flink_type_of(expression.GetReturnType()));
-  if (const auto* const pack = as_call(expression, "struct_pack")) {
-    for (const auto& member : pack->GetChildren()) {
-      rows.fields.back().members.push_back(translate_expression(rows.fields, *member));
-    }
-  }
-  return rows.fields.size() - 1;
-}
-
-FlinkField ensure_field(FlinkRelation& rows, const duckdb::Expression& expression) {
-  const size_t index = ensure_field_index(rows, expression);
-  return rows.fields[index];
-}
-
-// Flink treats -0 and 0 as different keys, and cannot order NaN. So if the field at `index` is a
-// DOUBLE, this normalizes it with flink_comparable(). Returns `index`.
-size_t make_comparable(FlinkRelation& rows, size_t index) {
-  if (rows.fields[index].type == kFlinkPackedType) {
-    throw_unsupported_in_flink("a struct or a list in a key or an order");
-  }
-  if (rows.fields[index].type == "DOUBLE" && !rows.fields[index].is_comparable) {
+  if (type.IsFloating() && !rows.fields[index].is_comparable) {
     rows.flush();
-    const std::string name = rows.add(flink_comparable(rows.fields[index].name), "DOUBLE").name;
+    const std::string name = rows.add(flink_comparable(rows.fields[index].name, type), "").name;
     rows.flush();
     rows.fields.pop_back();
     rows.fields[index].name = name;
@@ -77,9 +47,8 @@ size_t make_comparable(FlinkRelation& rows, size_t index) {
   return index;
 }
 
-FlinkField ensure_key(FlinkRelation& rows, const duckdb::Expression& expression) {
-  const size_t index = make_comparable(rows, ensure_field_index(rows, expression));
-  return rows.fields[index];
+size_t ensure_key_index(FlinkRelation& rows, const duckdb::Expression& expression) {
+  return make_comparable(rows, rows.ensure_field_index(expression), expression.GetReturnType());
 }
 
 FlinkFields fields_at(const FlinkRelation& rows, const std::vector<size_t>& indexes) {
@@ -93,14 +62,14 @@ FlinkFields fields_at(const FlinkRelation& rows, const std::vector<size_t>& inde
 FlinkFields ensure_keys(FlinkRelation& rows, const FlinkExpressions& expressions) {
   std::vector<size_t> indexes;
   for (const auto& expression : expressions) {
-    indexes.push_back(make_comparable(rows, ensure_field_index(rows, *expression)));
+    indexes.push_back(ensure_key_index(rows, *expression));
   }
   return fields_at(rows, indexes);
 }
 
 // A session by several columns has a struct of them as its key.
 FlinkFields add_session_keys(FlinkRelation& rows, const duckdb::Expression& expression) {
-  const size_t key = ensure_field_index(rows, expression);
+  const size_t key = rows.ensure_field_index(expression);
   const std::vector<std::string> members = rows.fields[key].members;
   std::vector<size_t> indexes;
   for (const std::string& member : members) {
@@ -109,10 +78,12 @@ FlinkFields add_session_keys(FlinkRelation& rows, const duckdb::Expression& expr
       throw_unsupported_in_flink(
           "a session whose key has a member that the query does not group by");
     }
-    indexes.push_back(make_comparable(rows, static_cast<size_t>(field - rows.fields.begin())));
+    indexes.push_back(make_comparable(
+        rows, static_cast<size_t>(field - rows.fields.begin()),
+        duckdb::StructType::GetChildType(expression.GetReturnType(), indexes.size())));
   }
   if (members.empty()) {
-    indexes.push_back(make_comparable(rows, key));
+    indexes.push_back(make_comparable(rows, key, expression.GetReturnType()));
   }
   return fields_at(rows, indexes);
 }
@@ -121,8 +92,12 @@ std::vector<FlinkRelation::SortField> add_sort_fields(
     FlinkRelation& rows, const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
   std::vector<FlinkRelation::SortField> result;
   for (const duckdb::BoundOrderByNode& order : orders) {
-    result.push_back({ensure_key(rows, *order.expression),
-                      order.type == duckdb::OrderType::DESCENDING,
+    if (is_encoded_in_flink(order.expression->GetReturnType())) {
+      throw_unsupported_in_flink("an order by the type " +
+                                 order.expression->GetReturnType().ToString());
+    }
+    const size_t index = ensure_key_index(rows, *order.expression);
+    result.push_back({rows.fields[index], order.type == duckdb::OrderType::DESCENDING,
                       order.null_order == duckdb::OrderByNullType::NULLS_FIRST});
   }
   return result;
@@ -145,115 +120,6 @@ bool may_tie(duckdb::LogicalOperator& op, const FlinkExpressions& keys,
     remove(*order.expression);
   }
   return !columns.empty();
-}
-
-// Converts an integer or a DECIMAL to the type in which it is summed.
-FlinkField summand_of(const std::string& value, const duckdb::LogicalType& type) {
-  uint8_t width = 0;
-  uint8_t scale = 0;
-  (void)type.GetDecimalProperties(width, scale);
-  const std::string wide = "DECIMAL(38, " + std::to_string(scale) + ")";
-  const std::string cast = "CAST(" + value + " AS " + wide + ")";
-  return {width + kFlinkRowDigits <= 38
-              ? cast
-              : flink_overflow_check(std::pow(10.0, 38 - kFlinkRowDigits - scale),
-                                     "CAST(" + value + " AS DOUBLE)", cast, wide),
-          wide};
-}
-
-// The parts of an aggregate function, in a GROUP BY or with OVER.
-struct FlinkAggregate {
-  std::string name;
-  const FlinkExpressions& arguments;
-  const duckdb::Expression* filter = nullptr;
-  duckdb::LogicalType result;
-  bool is_distinct = false;
-  bool is_sliding = false;  // true if old rows drop out of the OVER frame
-};
-
-// FILTER is emulated by passing NULL for the rejected rows, because these aggregates ignore NULL.
-FlinkRelation::FunctionCall translate_aggregate(FlinkRelation& rows, const FlinkAggregate& call) {
-  static const std::map<std::string, std::string> kFunctions = {
-      {"count_star", "COUNT("}, {"count", "COUNT("}, {"sum", "SUM("},      {"avg", "AVG("},
-      {"min", "MIN("},          {"max", "MAX("},     {"bool_and", "MIN("}, {"bool_or", "MAX("}};
-  const bool is_sum_or_avg = call.name == "sum" || call.name == "avg";
-  const duckdb::Expression* value = nullptr;
-  if (!call.arguments.empty()) {
-    value = call.arguments[0].get();
-  }
-  if (!kFunctions.contains(call.name) || call.arguments.size() > 1 ||
-      (value != nullptr && value->GetReturnType().IsNested()) ||
-      (is_sum_or_avg && !value->GetReturnType().IsNumeric())) {
-    throw_unsupported_in_flink("the aggregate function " + call.name + "()");
-  }
-  if (is_sum_or_avg && (rows.is_updating() || call.is_sliding) &&
-      value->GetReturnType().IsFloating()) {
-    throw_unsupported_in_flink(
-        call.name +
-        "(DOUBLE) over rows that change or leave a frame, because Flink would "
-        "accumulate rounding errors. Use DECIMAL");
-  }
-  FlinkField argument = value == nullptr ? FlinkField{"1", "INT"} : ensure_field(rows, *value);
-  if (argument.is_window_bound()) {
-    rows.clear_session();
-  }
-  const std::string& function = kFunctions.at(call.name);
-  const bool is_min_or_max = function == "MIN(" || function == "MAX(";
-  if (argument.type == "DOUBLE" && (is_min_or_max || call.is_distinct)) {
-    argument.name = flink_comparable(argument.name);
-  } else if (argument.type != "DOUBLE" && is_sum_or_avg) {
-    argument = summand_of(argument.name, value->GetReturnType());
-  }
-  const std::string condition = call.filter ? ensure_field(rows, *call.filter).name : "TRUE";
-  rows.flush();
-  argument = rows.add("CASE WHEN " + condition + " THEN " + argument.name + " END", argument.type);
-  return {function + (call.is_distinct && !is_min_or_max ? "DISTINCT " : ""), argument,
-          flink_type_of(call.result)};
-}
-
-// Translates string_agg(). ORDER BY is not supported, so values are concatenated in any order.
-FlinkRelation::FunctionCall translate_string_agg(FlinkRelation& rows,
-                                                 const duckdb::BoundAggregateExpression& call) {
-  const FlinkExpressions& arguments = call.GetChildren();
-  const auto* const separator =
-      arguments.size() == 2 &&
-              arguments[1]->GetExpressionClass() == duckdb::ExpressionClass::BOUND_CONSTANT
-          ? &arguments[1]->Cast<duckdb::BoundConstantExpression>().GetValue()
-          : nullptr;
-  if (separator == nullptr || separator->IsNull() || call.IsDistinct() || call.GetOrderBys() ||
-      call.GetFilter()) {
-    throw_unsupported_in_flink(
-        "string_agg() without a separator, or with DISTINCT, ORDER BY or FILTER");
-  }
-  return {"LISTAGG(", ensure_field(rows, *arguments[0]), "STRING",
-          ", " + flink_string(separator->ToString())};
-}
-
-// Translates list(). Flink cannot sort inside an aggregate, so each element carries its sort key,
-// and the list is sorted when Python receives it.
-FlinkRelation::FunctionCall translate_list(FlinkRelation& rows,
-                                           const duckdb::BoundAggregateExpression& call) {
-  if (call.IsDistinct() || call.GetFilter()) {
-    throw_unsupported_in_flink("list() with DISTINCT or FILTER");
-  }
-  const duckdb::Expression& value = *call.GetChildren()[0];
-  FlinkFields used = {ensure_field(rows, value)};
-  std::string element = flink_packed(used[0].name, value.GetReturnType());
-  if (call.GetOrderBys()) {
-    const auto orders = add_sort_fields(rows, call.GetOrderBys()->orders);
-    if (orders.size() != 1 || orders[0].field.type != "TIMESTAMP(6)" || orders[0].is_descending ||
-        orders[0].has_nulls_first) {
-      throw_unsupported_in_flink("list() in another order than by one ascending time");
-    }
-    used.push_back(orders[0].field);
-    element = "COALESCE(CAST(" + used[1].name + " AS STRING), '~') || " + element;
-  }
-  if (std::ranges::any_of(used, &FlinkField::is_window_bound)) {
-    rows.clear_session();
-  }
-  rows.flush();
-  return {"ARRAY_JOIN(ARRAY_AGG(", rows.add(element, "STRING"), flink_type_of(call.GetReturnType()),
-          " IGNORE NULLS), ''"};
 }
 
 // Returns the SQL for the frame of a window function, such as "ROWS 3 PRECEDING". Both ends of the
@@ -353,11 +219,15 @@ class FlinkOverTranslator {
   void add(int64_t rank_max) {
     using enum duckdb::ExpressionType;
     const duckdb::ExpressionType type = call_.GetExpressionType();
-    require(!call_.Distinct() && call_.ArgOrders().empty() && !call_.IgnoreNulls());
+    require(!call_.Distinct() && call_.ArgOrders().empty());
     if (call_.AggregateFunction()) {
       return add_aggregate();
     }
     require(!orders_.empty());
+    if (type == WINDOW_FIRST_VALUE || type == WINDOW_LAST_VALUE) {
+      return add_first_or_last(type == WINDOW_FIRST_VALUE);
+    }
+    require(!call_.IgnoreNulls());
     if (type == WINDOW_LAG || type == WINDOW_LEAD) {
       return add_lag_or_lead(type == WINDOW_LAG);
     }
@@ -420,7 +290,7 @@ class FlinkOverTranslator {
     const FlinkExpressions& arguments = call_.GetChildren();
     const int64_t distance = arguments.size() > 1 ? constant_count(*arguments[1]).value_or(0) : 1;
     require(distance > 0 && distance < kFlinkAllRows);
-    const FlinkField value = ensure_field(rows_, *arguments[0]);
+    const FlinkField value = rows_.ensure_field(*arguments[0]);
     std::string found;
     if (is_lag && is_ordered_by_time()) {
       rows_.sort(partitions_, orders_);
@@ -428,8 +298,7 @@ class FlinkOverTranslator {
     } else {
       found = join_offset_row(value, is_lag ? distance : -distance);
     }
-    const std::string fallback =
-        arguments.size() > 2 ? translate_expression(rows_.fields, *arguments[2]) : "NULL";
+    const std::string fallback = arguments.size() > 2 ? rows_.translate(*arguments[2]) : "NULL";
     (void)rows_.add("CASE WHEN " + found + " IS NULL THEN " + fallback + " ELSE " +
                         unboxed(found, value.type) + " END",
                     value.type);
@@ -458,12 +327,35 @@ class FlinkOverTranslator {
     return rows_.fields.back().name;
   }
 
+  void add_first_or_last(bool is_first) {
+    const FlinkRelation::FunctionCall call =
+        translate_extreme(rows_, *call_.GetChildren()[0], orders_,
+                          {.is_first = is_first, .ignores_nulls = call_.IgnoreNulls()});
+    if (call_.WindowEnd() != duckdb::WindowBoundary::CURRENT_ROW_RANGE) {
+      orders_.push_back({call.argument});  // the frame must break ties as the function does
+    }
+    add_frame(call);
+  }
+
   void add_aggregate() {
+    FlinkExpressions arguments;
+    for (const auto& argument : call_.GetChildren()) {
+      arguments.push_back(argument->Copy());
+    }
+    const duckdb::BoundAggregateExpression aggregate(
+        *call_.AggregateFunction(), std::move(arguments),
+        call_.Filter() ? call_.Filter()->Copy() : nullptr,
+        call_.BindInfo() ? call_.BindInfo()->Copy() : nullptr, duckdb::AggregateType::NON_DISTINCT);
+    // A whole partition becomes a GROUP BY, which gets its rows in any order.
+    require(orders_.empty() || !depends_on_arrival_order(aggregate) ||
+            call_.WindowEnd() != duckdb::WindowBoundary::UNBOUNDED_FOLLOWING);
+    add_frame(translate_aggregate(
+        rows_, aggregate,
+        rows_.is_updating() || call_.WindowStart() != duckdb::WindowBoundary::UNBOUNDED_PRECEDING));
+  }
+
+  void add_frame(FlinkRelation::FunctionCall call) {
     using enum duckdb::WindowBoundary;
-    FlinkRelation::FunctionCall call = translate_aggregate(
-        rows_, {call_.AggregateFunction()->GetName().GetIdentifierName(), call_.GetChildren(),
-                call_.Filter().get(), call_.GetReturnType(), false,
-                call_.WindowStart() != UNBOUNDED_PRECEDING});
     // In Flink, a frame must end at the current row. To emulate an end at "n PRECEDING", move the
     // frame forward by n rows, and let each row contribute the value from n rows earlier.
     int64_t shift = 0;
@@ -471,7 +363,10 @@ class FlinkOverTranslator {
       shift = constant_count(*call_.EndExpr()).value_or(0);
     }
     const std::string frame = frame_of(call_, shift);
-    if (orders_.empty() && frame == "RANGE UNBOUNDED PRECEDING") {
+    const bool is_unbounded = call_.WindowStart() == UNBOUNDED_PRECEDING &&
+                              call_.WindowEnd() == UNBOUNDED_FOLLOWING &&
+                              call_.WindowExclude() == duckdb::WindowExcludeMode::NO_OTHER;
+    if (is_unbounded || (orders_.empty() && frame == "RANGE UNBOUNDED PRECEDING")) {
       FlinkRelation groups = rows_;
       groups.group(partitions_, {call});
       return join_groups(rows_, partitions_, std::move(groups));
@@ -496,22 +391,25 @@ class FlinkOverTranslator {
   std::vector<FlinkRelation::SortField> orders_;
 };
 
-// The precomputed result of a subplan that reads no stream. The `name` of each field
-// holds a SQL literal instead of a column name.
-struct FlinkConstantTable {
-  FlinkFields nulls;
-  std::vector<FlinkFields> rows;
+// The precomputed result of a subplan that reads no stream. Keys and rows are encoded structs.
+struct FlinkFixedTable {
+  duckdb::vector<duckdb::ColumnBinding> columns;
+  duckdb::vector<duckdb::LogicalType> types;
+  std::multimap<std::string, std::string> rows_by_key = {};
 
-  // Appends the columns of one row of this table to `target`. Each column becomes an ARRAY of
-  // literals, indexed by the SQL expression `number`, from 1. Index rows.size() + 1 yields NULLs.
-  void add_row(FlinkRelation& target, const std::string& number) const {
-    for (size_t i = 0; i < nulls.size(); ++i) {
-      std::string values = "ARRAY[";
-      for (const FlinkFields& row : rows) {
-        values += row[i].name + ", ";
-      }
-      (void)target.add(values + nulls[i].name + "][" + number + "]", nulls[i].type);
-      target.fields.back().binding = nulls[i].binding;
+  // Returns the columns of a row. The `name` of each field is an expression over `row`.
+  [[nodiscard]] FlinkFields fields_of(const std::string& row) const {
+    FlinkFields fields;
+    for (size_t i = 0; i < columns.size(); ++i) {
+      fields.push_back({flink_member(row, i, types[i]), flink_type_of(types[i]), columns[i]});
+    }
+    return fields;
+  }
+
+  void add_row(FlinkRelation& target, const std::string& row) const {
+    for (const FlinkField& field : fields_of(row)) {
+      (void)target.add(field.name, field.type);
+      target.fields.back().binding = field.binding;
     }
   }
 };
@@ -555,9 +453,10 @@ class FlinkPlanner {
   [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& op) const;
   // Returns the nearest ancestor of the current clause that is not a projection, or null.
   [[nodiscard]] const duckdb::LogicalOperator* parent_operator() const;
-  // Lets DuckDB execute the subplan `op`, which must not read a stream. Each result row has the
-  // columns of `op`, followed by the values of the expressions `keys`.
-  FlinkConstantTable evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys);
+  // Lets DuckDB execute the subplan `op`, which must not read a stream.
+  FlinkFixedTable evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys);
+  // Adds the table to the job. Returns SQL for each row that may have this key, or for NULL.
+  std::vector<std::string> look_up(const FlinkFixedTable& table, const FlinkRow& key);
   FlinkRelation values(duckdb::LogicalOperator& op);
   FlinkRelation lookup_join(duckdb::LogicalOperator& op, size_t side);
 
@@ -636,7 +535,7 @@ FlinkRelation FlinkPlanner::dispatch(duckdb::LogicalOperator& op) {
       FlinkRelation rows = input_of(op);
       std::string condition = "TRUE";
       for (const auto& expression : op.expressions) {
-        condition += " AND " + translate_expression(rows.fields, *expression);
+        condition += " AND " + rows.translate(*expression);
       }
       rows.filter(condition);
       return rows;
@@ -679,9 +578,6 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& op) {
       continue;
     }
     const ColumnSpec& column = table->columns[index.GetPrimaryIndex()];
-    if (view == nullptr && flink_type(column.type).empty()) {
-      throw_unsupported_in_flink("the type " + column.type + " in a source");
-    }
     (void)rows.add(flink_name(column.name + kFlinkValueSuffix), flink_type_of(op.types[i]));
     if (column.name == table->event_time && has_rowtime) {
       rows.fields.back().rowtime = flink_name(kFlinkRowtime);
@@ -690,6 +586,32 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& op) {
   }
   rows.rename();
   return rows;
+}
+
+// Adds the expressions of a projection that need DuckDB, which computes them all in one call.
+// Returns the index of the field of each one.
+std::map<const duckdb::Expression*, size_t> add_shared_fallback(const duckdb::LogicalOperator& op,
+                                                                FlinkRelation& rows) {
+  std::vector<const duckdb::Expression*> expressions;
+  for (const auto& expression : op.expressions) {
+    // project() needs the members of a struct, which may be the key of a session.
+    if (!session_of(*expression) && !as_call(*expression, "struct_pack") &&
+        needs_duckdb(*expression)) {
+      rows.note_use_of(*expression);
+      expressions.push_back(expression.get());
+    }
+  }
+  std::map<const duckdb::Expression*, size_t> indexes;
+  if (expressions.empty()) {
+    return indexes;
+  }
+  const std::string results = call_duckdb(expressions, names_of(rows.fields), rows.duckdb_caller());
+  for (const duckdb::Expression* const expression : expressions) {
+    const duckdb::LogicalType& type = expression->GetReturnType();
+    (void)rows.add(flink_member(results, indexes.size(), type), flink_type_of(type));
+    indexes[expression] = rows.fields.size() - 1;
+  }
+  return indexes;
 }
 
 // Translates a projection. This also covers tumble() and session(), which appear in DuckDB's plan
@@ -701,17 +623,20 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& op) {
     return static_cast<size_t>(std::ranges::find(rows.fields, role, &FlinkField::role) -
                                rows.fields.begin());
   };
+  const std::map<const duckdb::Expression*, size_t> shared = add_shared_fallback(op, rows);
   std::vector<size_t> indexes;
   bool has_session = false;
   for (const auto& expression : op.expressions) {
     const auto* const begin = as_call(*expression, "stream_window_begin");
     const auto* const end = as_call(*expression, "stream_window_end");
     const FlinkField time =
-        begin || end ? ensure_field(rows, *(begin ? begin : end)->GetChildren()[0]) : FlinkField();
-    if (const auto session = session_of(*expression)) {
+        begin || end ? rows.ensure_field(*(begin ? begin : end)->GetChildren()[0]) : FlinkField();
+    if (shared.contains(expression.get())) {
+      indexes.push_back(shared.at(expression.get()));
+    } else if (const auto session = session_of(*expression)) {
       if (!std::exchange(has_session, true)) {
         const FlinkFields keys = add_session_keys(rows, session->key);
-        const FlinkField event = ensure_field(rows, session->time);
+        const FlinkField event = rows.ensure_field(session->time);
         if (event.rowtime.empty() || event.offset != 0 || session->gap % kFlinkTimeUnit != 0) {
           throw_unsupported_in_flink(
               session->gap % kFlinkTimeUnit != 0
@@ -730,7 +655,7 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& op) {
       (void)rows.add_window_bound(Role::kEnd);
       indexes.push_back(rows.fields.size() - 1);
     } else {
-      indexes.push_back(ensure_field_index(rows, *expression));
+      indexes.push_back(rows.ensure_field_index(*expression));
     }
   }
   rows.fields = fields_at(rows, indexes);
@@ -739,6 +664,9 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& op) {
 
 // Translates unnest(), and the UNNEST that the sliding window function hop() expands to.
 FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& op) {
+  if (op.expressions.size() != 1) {
+    throw_unsupported_in_flink("several calls of unnest() in one SELECT");
+  }
   FlinkRelation rows = input_of(op);
   const duckdb::Expression& list =
       *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
@@ -750,7 +678,7 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& op) {
     const Time slide = flink_duration(*hop->GetChildren()[1]);
     const Time size = flink_duration(*hop->GetChildren()[2]);
     const size_t count = rows.fields.size();
-    const FlinkField time = ensure_field(rows, *pane->GetChildren()[0]);
+    const FlinkField time = rows.ensure_field(*pane->GetChildren()[0]);
     if (!time.rowtime.empty() && size % slide == 0) {
       rows.add_window(time, size, slide);
       rows.fields.pop_back();
@@ -763,7 +691,7 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& op) {
     }
   }
   for (size_t i = 0; elements != nullptr && i < elements->GetChildren().size(); ++i) {
-    values.push_back(translate_expression(rows.fields, *elements->GetChildren()[i]));
+    values.push_back(rows.translate(*elements->GetChildren()[i]));
   }
   if (values.empty() && hop) {
     throw_unsupported_in_flink(
@@ -771,9 +699,8 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& op) {
         "buffered");
   }
   if (values.empty()) {
-    const std::string element =
-        rows.unnest(flink_elements(translate_expression(rows.fields, list)));
-    (void)rows.add(flink_unpacked(element, op.types.back()), flink_type_of(op.types.back()));
+    (void)rows.add(rows.unnest(rows.translate(list), op.types.back()),
+                   flink_type_of(op.types.back()));
     return rows;
   }
   std::vector<FlinkRelation> copies(values.size(), rows);
@@ -790,16 +717,12 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& aggregate) {
     throw_unsupported_in_flink("grouping()");
   }
   std::vector<FlinkRelation::FunctionCall> calls;
+  std::string unordered;
   for (const auto& expression : aggregate.expressions) {
     const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
-    const std::string name = call.Function().GetName().GetIdentifierName();
-    if (name == "string_agg") {
-      calls.push_back(translate_string_agg(rows, call));
-    } else if (name == "list" || name == "array_agg") {
-      calls.push_back(translate_list(rows, call));
-    } else {
-      calls.push_back(translate_aggregate(rows, {name, call.GetChildren(), call.GetFilter().get(),
-                                                 call.GetReturnType(), call.IsDistinct()}));
+    calls.push_back(translate_aggregate(rows, call, rows.is_updating()));
+    if (depends_on_arrival_order(call)) {
+      unordered = call.Function().GetName().GetIdentifierName();
     }
   }
   if (calls.empty() && aggregate.groups.empty()) {
@@ -831,9 +754,8 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& aggregate) {
   } else {
     rows = FlinkRelation::union_all(std::move(sets));
   }
-  if (std::ranges::count(calls, std::string("LISTAGG("), &FlinkRelation::FunctionCall::function) >
-      0) {
-    rows.mark_order_dependent("string_agg() over " + sources_of(aggregate));
+  if (!unordered.empty()) {
+    rows.mark_order_dependent(unordered + "() over " + sources_of(aggregate));
   }
   return rows;
 }
@@ -974,7 +896,7 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& op) {
     if (duckdb::ExpressionBinder::PushCollation(*connection_.context, key, op.types[i])) {
       throw_unsupported_in_flink("a collation in " + op.GetName());
     }
-    (void)make_comparable(rows, i);
+    (void)make_comparable(rows, i, op.types[i]);
   }
   if (!is_union) {
     rows.group(FlinkFields(rows.fields), {{"MIN(", side, "INT"}, {"MAX(", side, "INT"}});
@@ -1056,8 +978,8 @@ FlinkRelation::Join split_conditions(duckdb::LogicalOperator& op, FlinkRelation&
     for (const duckdb::JoinCondition& condition : compared.conditions) {
       if (is_equality(condition)) {
         join.keys.push_back(
-            {make_comparable(left, ensure_field_index(left, condition.GetLHS())),
-             make_comparable(right, ensure_field_index(right, condition.GetRHS())),
+            {ensure_key_index(left, condition.GetLHS()),
+             ensure_key_index(right, condition.GetRHS()),
              condition.GetComparisonType() != duckdb::ExpressionType::COMPARE_EQUAL});
       } else {
         rest->push_back(duckdb::JoinCondition::CreateExpression(condition.Copy()));
@@ -1068,7 +990,7 @@ FlinkRelation::Join split_conditions(duckdb::LogicalOperator& op, FlinkRelation&
     join.condition = [rest](const FlinkFields& fields) {
       std::string text;
       for (const auto& condition : *rest) {
-        text += " AND " + translate_expression(fields, *condition);
+        text += " AND " + flink_expression(*condition, names_of(fields), call_duckdb_by_row);
       }
       return text;
     };
@@ -1175,13 +1097,12 @@ bool FlinkPlanner::is_static(const duckdb::LogicalOperator& op) const {
          std::ranges::all_of(op.children, [this](const auto& one) { return is_static(*one); });
 }
 
-FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys) {
-  FlinkConstantTable table;
+FlinkFixedTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys) {
+  FlinkFixedTable table{op.GetColumnBindings(), op.types};
   FlinkExpressions columns;
-  for (const duckdb::ColumnBinding& column : op.GetColumnBindings()) {
-    const duckdb::LogicalType& type = op.types[columns.size()];
-    table.nulls.push_back({flink_constant(duckdb::Value(type)), flink_type_of(type), column});
-    columns.push_back(duckdb::make_uniq<duckdb::BoundColumnRefExpression>(type, column));
+  for (size_t i = 0; i < table.columns.size(); ++i) {
+    columns.push_back(
+        duckdb::make_uniq<duckdb::BoundColumnRefExpression>(table.types[i], table.columns[i]));
   }
   std::ranges::move(keys, std::back_inserter(columns));
   const size_t count = columns.size();
@@ -1198,50 +1119,79 @@ FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpr
   const auto result =
       connection_.Query(duckdb::make_uniq<duckdb::LogicalPlanStatement>(std::move(plan)));
   result->ThrowIfError();
-  if (result->RowCount() > kFlinkConstantRowsMax) {
-    throw_unsupported_in_flink("a fixed table with more than " +
-                               std::to_string(kFlinkConstantRowsMax) +
-                               " rows. Read it from a file (connector = 'file')");
-  }
-  const auto rows = result->Collection().GetRows();
-  for (size_t row = 0; row < rows.size(); ++row) {
-    table.rows.emplace_back(table.nulls).resize(count);
+  size_t bytes = 0;
+  for (const auto& row : result->Collection().Rows()) {
+    std::vector<duckdb::Value> parts[2];
     for (size_t i = 0; i < count; ++i) {
-      table.rows.back()[i].name = flink_constant(rows.GetValue(i, row));
+      parts[i < table.columns.size() ? 1 : 0].push_back(row.GetValue(i));
+    }
+    const auto added = table.rows_by_key.emplace(encode_row(parts[0]), encode_row(parts[1]));
+    bytes += added->first.size() + added->second.size();
+    if (bytes > kFlinkTableBytesMax) {
+      throw_unsupported_in_flink(
+          "a fixed table of more than 1 MiB as JSON. Read it from a file (connector = 'file')");
     }
   }
   return table;
 }
 
-FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& op) {
-  const FlinkConstantTable table = evaluate(op, {});
-  std::string numbers = "(1)";
-  for (size_t number = 2; number <= table.rows.size(); ++number) {
-    numbers += ", (" + std::to_string(number) + ")";
+std::vector<std::string> FlinkPlanner::look_up(const FlinkFixedTable& table, const FlinkRow& key) {
+  std::string list;
+  size_t matches = 1;
+  for (const auto& [row_key, row] : table.rows_by_key) {
+    add_item(list, row_key + ", " + row);
+    matches = std::max(matches, table.rows_by_key.count(row_key));
+    if (matches > kFlinkMatchesMax) {
+      throw_unsupported_in_flink("a join with more than " + std::to_string(kFlinkMatchesMax) +
+                                 " rows of a fixed table for one key");
+    }
   }
-  FlinkRelation rows(context_, "SELECT n FROM (VALUES " + numbers + ") AS t(n)", false);
-  rows.filter(table.rows.empty() ? "FALSE" : "TRUE");
-  table.add_row(rows, "n");
+  const std::string name =
+      "quorate.table." + std::to_string(list.size()) + "." + std::to_string(crc32c(list));
+  context_.query.tables[name] = "[" + list + "]";
+  std::vector<std::string> rows;
+  while (rows.size() < matches) {
+    rows.push_back("`$lookup`('" + name + "', " + flink_string(flink_descriptor(key.type())) +
+                   ", " + key.encoded() + ", " + std::to_string(rows.size()) + ")");
+  }
+  return rows;
+}
+
+// The whole table becomes a single value, a list of its rows.
+FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& op) {
+  FlinkFixedTable table = evaluate(op, {});
+  std::string list;
+  for (const auto& [key, row] : std::exchange(table.rows_by_key, {})) {
+    add_item(list, flink_json_string(row));
+  }
+  table.rows_by_key.emplace(encode_row({}), "[" + list + "]");
+  FlinkRelation rows(context_, "SELECT 0 AS n", false);
+  table.add_row(rows, rows.unnest(look_up(table, {}).front(), duckdb::LogicalType::VARCHAR));
   rows.rename();
   context_.query.has_permanent_state = true;
   return rows;
 }
 
-// Returns all conditions of a join as one expression. Appends the equi-join keys of one input to
-// `keys`: those of the left input if `side` is 0, otherwise those of the right input.
+// Returns all conditions of a join as one expression. Appends the operands of the equalities by
+// which a fixed table can be searched to `keys`: first those of the left input, then the right.
 duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperator& join,
-                                                    size_t side, FlinkExpressions& keys) {
+                                                    std::array<FlinkExpressions, 2>& keys) {
   if (join.type == duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
     return join.Cast<duckdb::LogicalAnyJoin>().condition->Copy();
   }
   if (join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT) {
     return constant(duckdb::Value(true));
   }
+  const auto& conditions = join.Cast<duckdb::LogicalComparisonJoin>().conditions;
+  // For IN with several columns, any row that has a NULL may change the result.
+  const bool needs_all_rows = type_of_join(join) == duckdb::JoinType::MARK && conditions.size() > 1;
   duckdb::vector<duckdb::JoinCondition> all_conditions;
-  for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
+  for (const auto& condition : conditions) {
     all_conditions.push_back(condition.Copy());
-    if (is_equality(condition) && !condition.GetLHS().GetReturnType().IsFloating()) {
-      keys.push_back((side == 0 ? condition.GetLHS() : condition.GetRHS()).Copy());
+    if (!needs_all_rows && is_equality(condition) &&
+        is_groupable_in_flink(condition.GetLHS().GetReturnType())) {
+      keys[0].push_back(condition.GetLHS().Copy());
+      keys[1].push_back(condition.GetRHS().Copy());
     }
   }
   if (all_conditions.empty()) {
@@ -1250,34 +1200,55 @@ duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperato
   return duckdb::JoinCondition::CreateExpression(std::move(all_conditions));
 }
 
+// Keeps one of each group of equal rows.
+void remove_duplicates(FlinkFixedTable& table) {
+  const std::set<std::pair<std::string, std::string>> rows(table.rows_by_key.begin(),
+                                                           table.rows_by_key.end());
+  table.rows_by_key = {rows.begin(), rows.end()};
+}
+
+// Without a match, x IN (table) is NULL if the table has a NULL, or if x is NULL and the table has
+// any row. Returns the row of the table that causes this result.
+std::string witness_of_null(const FlinkFixedTable& table) {
+  const auto found = table.rows_by_key.find(encode_row({duckdb::Value()}));
+  return flink_string(
+      (found == table.rows_by_key.end() ? table.rows_by_key.begin() : found)->second);
+}
+
 // Translates a join between a stream and an ordinary table. `side` says which input is the stream.
-// The table becomes a CASE expression with one WHEN per row, so the join needs no state. A CASE
-// finds only one match, so rows with the same key go into separate CASE expressions (`parts`).
+// Each row looks up its candidates in expressions, so the join needs no state, and keeps windows.
 FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side) {
   FlinkRelation rows = input_of(op, side);
   rows.clear_session();
-  FlinkExpressions keys;
-  const auto condition = condition_of(op, 1 - side, keys);
-  const FlinkConstantTable table = evaluate(*op.children[1 - side], std::move(keys));
-  const std::string no_match_index = std::to_string(table.rows.size() + 1);
-  std::vector<std::string> parts = {" WHEN FALSE THEN " + no_match_index};
-  std::map<std::string, size_t> counts;
+  const duckdb::JoinType type = type_of_join(op);
+  std::array<FlinkExpressions, 2> keys;
+  const auto condition = condition_of(op, keys);
+  FlinkFixedTable table = evaluate(*op.children[1 - side], std::move(keys[1 - side]));
+  if (is_existence_join(type)) {
+    remove_duplicates(table);
+  }
+  FlinkRow key;
+  for (const auto& expression : keys[side]) {
+    key.add(rows.translate(*expression), expression->GetReturnType());
+  }
+  std::vector<std::string> candidates = look_up(table, key);
+  if (type == duckdb::JoinType::MARK && !table.rows_by_key.empty()) {
+    candidates.push_back(witness_of_null(table));
+  }
+  std::vector<std::string> matches;
   std::string any_match = "(FALSE";
-  for (size_t i = 0; i < table.rows.size(); ++i) {
-    FlinkFields joined_fields = table.rows[i];
-    std::string key;
-    for (size_t column = table.nulls.size(); column < joined_fields.size(); ++column) {
-      key += joined_fields[column].name;
-    }
-    joined_fields.insert(joined_fields.end(), rows.fields.begin(), rows.fields.end());
-    const std::string matches = translate_expression(joined_fields, *condition);
-    const size_t part = counts[key]++;
-    parts.resize(std::max(parts.size(), part + 1));
-    parts[part] += " WHEN " + matches + " THEN " + std::to_string(i + 1);
-    any_match += " OR " + matches;
+  for (std::string& candidate : candidates) {
+    candidate = rows.add(candidate, "STRING").name;
+    rows.fields.pop_back();
+    FlinkFields fields = table.fields_of(candidate);
+    fields.insert(fields.end(), rows.fields.begin(), rows.fields.end());
+    matches.push_back("CASE WHEN " + candidate + " IS NULL THEN FALSE ELSE " +
+                      flink_expression(*condition, names_of(fields), rows.duckdb_caller()) +
+                      " END");
+    any_match += " OR " + matches.back();
   }
   any_match += ")";
-  const duckdb::JoinType type = type_of_join(op);
+  rows.flush();
   if (type == duckdb::JoinType::MARK) {
     (void)rows.add(any_match, "BOOLEAN");
     rows.fields.back().binding = op.GetColumnBindings().back();
@@ -1287,24 +1258,19 @@ FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side
     rows.filter(any_match + (type == duckdb::JoinType::ANTI ? " IS NOT TRUE" : ""));
     return rows;
   }
-  if (parts.size() > kFlinkMatchesMax) {
-    throw_unsupported_in_flink("a join with more than " + std::to_string(kFlinkMatchesMax) +
-                               " rows of a fixed table for one key");
-  }
-  std::vector<FlinkRelation> copies(parts.size(), rows);
-  for (size_t i = 0; i < parts.size(); ++i) {
+  std::vector<FlinkRelation> copies(candidates.size(), rows);
+  for (size_t i = 0; i < copies.size(); ++i) {
     FlinkRelation& copy = copies[i];
-    const std::string number =
-        copy.add("CASE" + parts[i] + " ELSE " + no_match_index + " END", "INT").name;
-    const bool pads_nulls = i == 0 && type != duckdb::JoinType::INNER;
-    if (pads_nulls && parts.size() == 1) {
-      copy.filter("TRUE");
-    } else {
-      copy.filter(number + " < " + no_match_index +
-                  (pads_nulls ? " OR " + any_match + " IS NOT TRUE" : ""));
-    }
+    const std::string row =
+        copy.add("CASE WHEN " + matches[i] + " THEN " + candidates[i] + " END", "STRING").name;
     copy.fields.pop_back();
-    table.add_row(copy, number);
+    const bool pads_nulls = i == 0 && type != duckdb::JoinType::INNER;
+    if (pads_nulls && copies.size() == 1) {
+      copy.flush();
+    } else {
+      copy.filter(row + " IS NOT NULL" + (pads_nulls ? " OR " + any_match + " IS NOT TRUE" : ""));
+    }
+    table.add_row(copy, row);
     std::ranges::rotate(copy.fields,
                         copy.fields.begin() + (side == 0 ? 0 : std::ssize(rows.fields)));
   }
@@ -1330,8 +1296,8 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& op) {
       (!is_inner && op.join_type != duckdb::JoinType::LEFT)) {
     throw_unsupported_in_flink("an ASOF JOIN other than an inner or left one by keys and time");
   }
-  const size_t time = ensure_field_index(left, order->GetLHS());
-  const FlinkField times[] = {left.fields[time], ensure_field(right, order->GetRHS())};
+  const size_t time = left.ensure_field_index(order->GetLHS());
+  const FlinkField times[] = {left.fields[time], right.ensure_field(order->GetRHS())};
   const bool is_strict = order->GetComparisonType() == COMPARE_GREATERTHAN;
   if (times[0].rowtime.empty() || times[1].rowtime.empty() || times[0].offset != times[1].offset ||
       (!is_strict && order->GetComparisonType() != COMPARE_GREATERTHANOREQUALTO)) {
@@ -1446,11 +1412,7 @@ FlinkQuery flink_query(duckdb::Connection& connection,
                        duckdb::unique_ptr<duckdb::LogicalOperator> plan,
                        const std::map<std::string, ConnectorTable>& tables,
                        const std::map<std::string, FlinkQuery>& views, FlinkTarget target) {
-  duckdb::Value is_ieee;
-  (void)connection.context->TryGetCurrentSetting("ieee_floating_point_ops", is_ieee);
-  if (is_ieee.ToString() == "false") {
-    throw_unsupported_in_flink("the setting ieee_floating_point_ops = false");
-  }
+  require_default_settings(*connection.context);
   move_conditions_into_joins(plan);
   plan->ResolveOperatorTypes();
   return FlinkPlanner(connection, tables, views).run(*plan, target);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Translates a logical plan of DuckDB to a query in Apache Flink SQL. Only explicitly listed cases
-// are translated. Anything else fails with an error that names the unsupported feature.
+// Translates a logical plan of DuckDB to a query in Apache Flink SQL. Only explicitly listed
+// clauses are translated. Anything else fails with an error that names the unsupported feature.
 #pragma once
 
 #include <map>

@@ -41,7 +41,7 @@ class PythonCallExtractor {
     duckdb::ExpressionIterator::EnumerateChildren(*expression, [&](ExpressionPtr& child) {
       extract(child, guard);
       if (test != kContinuesIf.end()) {
-        guard += " AND " + translate_expression(rows_.fields, *child) + test->second;
+        guard += " AND " + rows_.translate(*child) + test->second;
       }
     });
     if (is_python_call(*expression)) {
@@ -53,7 +53,7 @@ class PythonCallExtractor {
   void extract_from_case(duckdb::BoundCaseExpression& case_expression, std::string guard) {
     for (duckdb::BoundCaseCheck& check : case_expression.CaseChecksMutable()) {
       extract(check.when_expr, guard);
-      guard += " AND " + translate_expression(rows_.fields, *check.when_expr);
+      guard += " AND " + rows_.translate(*check.when_expr);
       extract(check.then_expr, guard);
       guard += " IS NOT TRUE";
     }
@@ -62,15 +62,14 @@ class PythonCallExtractor {
 
   ExpressionPtr add_call(const duckdb::BoundFunctionExpression& call, const std::string& guard) {
     const std::string name = call.Function().GetName().GetIdentifierName();
-    std::string arguments = "''";
+    FlinkRow arguments;
     for (const ExpressionPtr& argument : call.GetChildren()) {
-      arguments += " || " + flink_packed(translate_expression(rows_.fields, *argument),
-                                         argument->GetReturnType());
+      arguments.add(rows_.translate(*argument), argument->GetReturnType());
     }
-    const std::string type = flink_type_of(call.GetReturnType());
-    const std::string result =
-        rows_.call_python(name, "CASE WHEN " + guard + " THEN " + arguments + " END", is_scalar_);
-    (void)rows_.add("CAST(" + result + " AS " + type + ")", type);
+    const std::string result = rows_.call_python(
+        name, "CASE WHEN " + guard + " THEN " + arguments.encoded() + " END", is_scalar_);
+    (void)rows_.add(flink_member(result, 0, call.GetReturnType()),
+                    flink_type_of(call.GetReturnType()));
     rows_.flush();
     const duckdb::ColumnBinding column(duckdb::TableIndex(kPythonResultsTable),
                                        duckdb::ProjectionIndex(rows_.fields.size()));
@@ -86,13 +85,19 @@ class PythonCallExtractor {
 
 void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input) {
   using enum duckdb::LogicalOperatorType;
+  bool is_volatile = false;
+  duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+      op, [&](PythonCallExtractor::ExpressionPtr* one) { is_volatile |= (*one)->IsVolatile(); });
+  if (!is_volatile) {
+    return;
+  }
   PythonCallExtractor extractor(input, op.type == LOGICAL_AGGREGATE_AND_GROUP_BY);
   std::string guard = "TRUE";
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
       op, [&](PythonCallExtractor::ExpressionPtr* expression) {
         extractor.extract(*expression, guard);
         if (op.type == LOGICAL_FILTER) {
-          guard += " AND " + translate_expression(input.fields, **expression);
+          guard += " AND " + input.translate(**expression);
         }
       });
 }

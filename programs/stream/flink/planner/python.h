@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Translates the calls of Python functions to Apache Flink SQL.
 //
-// A function takes its arguments as one packed struct (expression.h), and returns its result
-// as text. PyFlink's own conversions of types therefore never apply.
+// A function takes its arguments as an encoded struct (types.h), and returns its result in an
+// encoded list. PyFlink's own conversions of types therefore never apply.
 //
 // Flink's optimizer may copy a scalar call into each expression that uses its result. So a call
 // becomes a join with a table function, which runs once for each row. Only the calls inside an
@@ -10,7 +10,7 @@
 //
 // A function in a materialized view must run once for all readers of the view. Flink expands a view
 // for each reader, and then merges the steps that are still equal. So no filter of a reader may
-// move below the call, and no UNNEST may precede it, because Flink never finds two of those equal.
+// move below the call.
 #pragma once
 
 #include "programs/stream/flink/planner/relation.h"

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <map>
 
-#include "programs/stream/flink/planner/expression.h"
+#include "programs/stream/engine/kernel/time_column_tracker.h"
 
 namespace quorate::stream::kernel {
 namespace {
@@ -14,13 +14,6 @@ using FlinkRole = FlinkField::Role;
 // The table option `retention` says how long a join retains the table's rows. If only one table of
 // a join sets it, the other table gets this retention of 100 years, which stands for "forever".
 constexpr Time kFlinkForever = Time{36'500} * 86'400 * 1'000'000;
-
-void add_item(std::string& list, const std::string& item) {
-  if (!list.empty() && !item.empty()) {
-    list += ", ";
-  }
-  list += item;
-}
 
 // Returns the distinct field names, separated by commas. If `windowed` is true, the window's
 // start and end are omitted.
@@ -57,6 +50,9 @@ std::string partition_by(const std::string& list) {
 std::string flink_aggregate(const FlinkRelation::FunctionCall& call,
                             const std::string& window = "") {
   const std::string text = call.function + call.argument.name + call.rest + ")" + window;
+  if (call.finish) {
+    return text;
+  }
   if (text.starts_with("AVG")) {
     return "CAST(SUM" + text.substr(3) + " AS DOUBLE) / COUNT" + text.substr(3);
   }
@@ -77,10 +73,54 @@ size_t field_index(const FlinkFields& fields, const duckdb::ColumnBinding& colum
   return static_cast<size_t>(found - fields.begin());
 }
 
-std::string translate_expression(const FlinkFields& fields, const duckdb::Expression& expression) {
-  return flink_expression(expression, [&fields](const duckdb::ColumnBinding& column) {
+FlinkColumnNamer names_of(const FlinkFields& fields) {
+  return [&fields](const duckdb::ColumnBinding& column) {
     return fields[field_index(fields, column)].name;
-  });
+  };
+}
+
+DuckDbCaller FlinkRelation::duckdb_caller() {
+  if (window_ && window_->slide == 0) {  // no join may stand between sessions and their aggregation
+    return call_duckdb_by_row;
+  }
+  return [this](const std::string& arguments) {
+    const std::string result = new_name();
+    select_ = "SELECT *" + from_clause() + duckdb_join(arguments, result);
+    return result;
+  };
+}
+
+std::string FlinkRelation::translate(const duckdb::Expression& expression) {
+  return flink_expression(expression, names_of(fields), duckdb_caller());
+}
+
+void FlinkRelation::note_use_of(const duckdb::Expression& expression) {
+  duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
+      expression, [this](const duckdb::BoundColumnRefExpression& column) {
+        if (fields[field_index(fields, column.Binding())].is_window_bound()) {
+          clear_session();
+        }
+      });
+}
+
+size_t FlinkRelation::ensure_field_index(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF) {
+    return field_index(fields, expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
+  }
+  note_use_of(expression);
+  (void)add(translate(expression), flink_type_of(expression.GetReturnType()));
+  if (const auto* const pack = as_call(expression, "struct_pack")) {
+    for (const auto& member : pack->GetChildren()) {
+      fields.back().members.push_back(
+          flink_expression(*member, names_of(fields), call_duckdb_by_row));
+    }
+  }
+  return fields.size() - 1;
+}
+
+FlinkField FlinkRelation::ensure_field(const duckdb::Expression& expression) {
+  const size_t index = ensure_field_index(expression);
+  return fields[index];
 }
 
 FlinkField FlinkRelation::add(const std::string& expression, std::string type) {
@@ -166,7 +206,10 @@ std::string FlinkRelation::call_python(const std::string& name, const std::strin
     clear_session();
     return call;
   }
-  const std::string result = join_lateral("LATERAL TABLE(" + call + ")");
+  clear_window();
+  const std::string result = new_name();
+  select_ =
+      "SELECT *" + from_clause() + " CROSS JOIN LATERAL TABLE(" + call + ") AS t(" + result + ")";
   // A filter stays above the call if its fields seem to depend on the result.
   const std::string always_true = "COALESCE(CHAR_LENGTH(" + result + "), 0) >= 0";
   for (size_t i = 0; context_->is_view && i < fields.size(); ++i) {
@@ -178,21 +221,15 @@ std::string FlinkRelation::call_python(const std::string& name, const std::strin
   return result;
 }
 
-std::string FlinkRelation::unnest(const std::string& array) {
-  if (!context_->is_view) {
-    return join_lateral("UNNEST(" + array + ")");
-  }
-  context_->query.functions.insert("each_element");  // see python.h
-  const FlinkField argument = add(array, "ARRAY<STRING>");
+std::string FlinkRelation::unnest(const std::string& list, const duckdb::LogicalType& element) {
+  clear_session();
+  const FlinkField argument = add(list, "STRING");
   fields.pop_back();
-  return join_lateral("LATERAL TABLE(each_element(" + argument.name + "))");
-}
-
-std::string FlinkRelation::join_lateral(const std::string& call) {
-  clear_window();
-  const std::string column = new_name();
-  select_ = "SELECT *" + from_clause() + " CROSS JOIN " + call + " AS t(" + column + ")";
-  return column;
+  const std::string item = new_name();
+  select_ = "SELECT *" + from_clause() +
+            flink_async_join("`$elements`(" + argument.name + ")", item) + " WHERE " + item +
+            " IS NOT NULL";
+  return flink_member(item, 0, element);
 }
 
 // Adds a field for the start or the end of the window, depending on `role`. The field's `offset` is
@@ -291,11 +328,6 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<FunctionCal
   std::string list = groups;
   fields = keys;
   for (const FunctionCall& call : calls) {
-    // Flink computes windows by merging partial aggregates, which it cannot do for SUM(DISTINCT) or
-    // AVG(DISTINCT).
-    if (is_final && (call.function == "SUM(DISTINCT " || call.function == "AVG(DISTINCT ")) {
-      throw_unsupported_in_flink("a sum or an average with DISTINCT in a window");
-    }
     fields.push_back({new_name(), call.type});
     add_item(list, flink_aggregate(call) + " AS " + fields.back().name);
   }
@@ -316,6 +348,21 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<FunctionCal
     clear_window();
   }
   is_updating_ = !is_final;
+  finish_calls(calls);
+}
+
+// REQUIRES: the last fields hold the results of Flink's functions.
+void FlinkRelation::finish_calls(const std::vector<FunctionCall>& calls) {
+  for (size_t i = 0; i < calls.size(); ++i) {
+    const size_t index = fields.size() - calls.size() + i;
+    if (calls[i].finish) {
+      const FlinkField result =
+          add(calls[i].finish(fields[index].name, duckdb_caller()), calls[i].type);
+      fields.pop_back();
+      fields[index] = result;
+    }
+  }
+  flush();
 }
 
 void FlinkRelation::distinct(bool may_wait) {
@@ -418,10 +465,9 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<SortFi
 }
 
 void FlinkRelation::require_millis(const FlinkField& time) {
-  filter("CAST(REGEXP_REPLACE(DATE_FORMAT(" + time.name +
-         ", 'SSSSSS'), '^(?!...000)', "
-         "'a session or a RANGE needs whole milliseconds, but a time has the fraction .') AS INT) "
-         ">= 0");
+  const std::string micros = flink_call("epoch_us", R"("BIGINT")", {time.name});
+  filter(flink_assertion("(MOD(" + micros + ", 1000) = 0) IS NOT FALSE",
+                         "a session or a RANGE needs event times in whole milliseconds"));
 }
 
 void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFields& partitions,
@@ -441,6 +487,7 @@ void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFiel
     (void)add(flink_aggregate(call, window), call.type);
   }
   flush();
+  finish_calls(calls);
   context_->query.has_permanent_state |= partitions.empty();
   context_->query.needs_event_time = true;
 }

@@ -16,7 +16,7 @@
 #include <vector>
 
 #include "programs/stream/engine/kernel/duckdb.h"
-#include "programs/stream/flink/planner/text.h"
+#include "programs/stream/flink/planner/expression.h"
 
 namespace quorate::stream::kernel {
 
@@ -42,9 +42,8 @@ struct FlinkField {
 using FlinkFields = std::vector<FlinkField>;
 
 [[nodiscard]] size_t field_index(const FlinkFields& fields, const duckdb::ColumnBinding& column);
-// Translates an expression over these fields.
-[[nodiscard]] std::string translate_expression(const FlinkFields& fields,
-                                               const duckdb::Expression& expression);
+// The result refers to `fields`.
+[[nodiscard]] FlinkColumnNamer names_of(const FlinkFields& fields);
 
 // The state that all FlinkRelations of one query share.
 struct FlinkQueryContext {
@@ -60,6 +59,8 @@ class FlinkRelation {
     FlinkField argument;
     std::string type;
     std::string rest = {};  // the text after the argument
+    // If set, it returns the SQL that computes the result from that of Flink's function.
+    std::function<std::string(const std::string&, const DuckDbCaller&)> finish = {};
   };
   struct SortField {
     FlinkField field;
@@ -96,6 +97,14 @@ class FlinkRelation {
   // Adds a computed field. Consecutive calls add to the same SELECT list, so call flush() first if
   // the expression refers to a field that was just added.
   FlinkField add(const std::string& expression, std::string type);
+  // Translates an expression over the fields, for add() or filter().
+  [[nodiscard]] std::string translate(const duckdb::Expression& expression);
+  [[nodiscard]] DuckDbCaller duckdb_caller();
+  // These return the field that holds the expression's value, and add one if there is none.
+  [[nodiscard]] size_t ensure_field_index(const duckdb::Expression& expression);
+  [[nodiscard]] FlinkField ensure_field(const duckdb::Expression& expression);
+  // Calls clear_session() if the expression uses the bounds of the window.
+  void note_use_of(const duckdb::Expression& expression);
   // Ends the current SELECT list, so that later calls of add() can refer to the fields in it.
   void flush();
   // Gives new names to the fields and their hidden columns, and drops all other columns.
@@ -104,8 +113,8 @@ class FlinkRelation {
   // Calls a Python function for each row (python.h), and returns SQL for its result.
   [[nodiscard]] std::string call_python(const std::string& name, const std::string& argument,
                                         bool is_scalar);
-  // Repeats each row for each element of an ARRAY, and returns SQL for that element.
-  [[nodiscard]] std::string unnest(const std::string& array);
+  // Repeats each row for each element of a list, and returns SQL for that element.
+  [[nodiscard]] std::string unnest(const std::string& list, const duckdb::LogicalType& element);
   // Assigns rows to windows, and appends the window's start and end as fields. A `slide` of 0 means
   // session windows per `keys`, with `size` as the session gap.
   // REQUIRES: time.rowtime is set.
@@ -174,11 +183,11 @@ class FlinkRelation {
 
   [[nodiscard]] std::string new_name() const { return "c" + std::to_string(++context_->names); }
   [[nodiscard]] std::string from_clause();
-  [[nodiscard]] std::string join_lateral(const std::string& call);
   void clear_window();
   void clear_rowtimes();
   void merge_order_dependent(const FlinkRelation& other);
   void add_empty_input_row(const std::vector<FunctionCall>& calls);
+  void finish_calls(const std::vector<FunctionCall>& calls);
   void keep_first(const std::string& partitions, const std::string& order, int64_t count);
   [[nodiscard]] std::optional<IntervalJoinBounds> retention_bounds(
       const FlinkRelation& right) const;

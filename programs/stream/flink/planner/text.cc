@@ -3,7 +3,6 @@
 
 #include <cstdio>
 #include <cstdlib>
-#include <map>
 
 namespace quorate::stream::kernel {
 namespace {
@@ -39,36 +38,44 @@ std::string flink_interval(Time length) {
          ")";
 }
 
-// Flink has no function that raises an error. Instead, the message is cast to INT: that fails, and
-// Flink's exception quotes the message.
-std::string flink_error(const std::string& message, const std::string& detail,
-                        const std::string& type) {
-  return "CAST(TRIM(CAST(CAST(" + flink_string(message + ": ") + " || CAST(" + detail +
-         " AS STRING) AS INT) AS STRING)) AS " + type + ")";
+std::string flink_json_string(std::string_view text) {
+  std::string result = "\"";
+  for (const char byte : text) {
+    if (static_cast<unsigned char>(byte) < ' ' || byte == '"' || byte == '\\') {
+      char escape[8];
+      (void)std::snprintf(escape, sizeof(escape), "\\u%04x", byte);
+      result += escape;
+    } else {
+      result += byte;
+    }
+  }
+  return result + '"';
 }
 
-std::string flink_timestamp(const std::string& millis) {
-  return "CAST(TO_TIMESTAMP_LTZ(CASE WHEN " + millis +
-         " NOT BETWEEN -62135596800000 AND 253402300799999 THEN " +
-         flink_error("the time is out of range", millis, "BIGINT") + " ELSE " + millis +
-         " END, 3) AS TIMESTAMP(6))";
+void add_item(std::string& list, const std::string& item) {
+  if (!list.empty() && !item.empty()) {
+    list += ", ";
+  }
+  list += item;
 }
 
-std::string flink_type(const std::string& type) {
-  static const std::map<std::string, std::string> kTypes = {
-      {"BOOLEAN", "BOOLEAN"},       {"TINYINT", "TINYINT"}, {"SMALLINT", "SMALLINT"},
-      {"INTEGER", "INT"},           {"BIGINT", "BIGINT"},   {"HUGEINT", "DECIMAL(38, 0)"},
-      {"DOUBLE", "DOUBLE"},         {"VARCHAR", "STRING"},  {"DATE", "DATE"},
-      {"TIMESTAMP", "TIMESTAMP(6)"}};
-  const auto found = kTypes.find(type);
-  const bool is_decimal = type.starts_with("DECIMAL(") && type.ends_with(')');
-  if (found != kTypes.end()) {
-    return found->second;
+std::string flink_call(std::string_view name, const std::string& descriptor,
+                       const std::vector<std::string>& arguments) {
+  std::string list = flink_string(name) + ", " + flink_string(descriptor);
+  for (const std::string& argument : arguments) {
+    add_item(list, argument);
   }
-  if (is_decimal) {
-    return type;
-  }
-  return "";
+  return "`$call`(" + list + ")";
+}
+
+// For an inner join, Flink would move a later filter into the call, and then reject it.
+std::string flink_async_join(const std::string& call, const std::string& result) {
+  return " LEFT JOIN LATERAL TABLE(" + call + ") AS " + result + "_row(" + result + ") ON TRUE";
+}
+
+std::string flink_assertion(const std::string& test, const std::string& message) {
+  return "(CASE WHEN " + test + " THEN TRUE ELSE " +
+         flink_call("error", R"("BOOLEAN")", {flink_string(message)}) + " END)";
 }
 
 }  // namespace quorate::stream::kernel

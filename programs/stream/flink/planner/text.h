@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Names, constants and types in the SQL of Apache Flink, and the result of translating a query.
+// Names, constants and calls in the SQL of Apache Flink, and the results of a translation.
 #pragma once
 
+#include <map>
 #include <optional>
 #include <set>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "programs/stream/engine/kernel/batch.h"
 
@@ -28,26 +30,40 @@ struct FlinkQuery {
   bool needs_event_time = false;  // a row whose event time is NULL would give a wrong result
   // The functions of the Python module quorate.flink that it calls.
   std::set<std::string> functions;
+  // The fixed tables that it reads, by the name of the job parameter that must carry each one.
+  std::map<std::string, std::string> tables;
   // For a materialized view: the index of the column whose rowtime follows the other columns.
   std::optional<size_t> event_time;
   Time window_delay = 0;  // the total time by which the query's windows can delay a row
 };
 
+// An expression over the columns of a source or a sink.
+struct FlinkValue {
+  std::string sql;
+  std::string type = {};        // in DuckDB
+  std::string flink_type = {};  // see types.h
+  std::string descriptor = {};
+  bool is_groupable = false;  // equal values have the same bytes in Flink
+  bool may_fail = false;
+  std::string join = {};  // `sql` needs this text at the end of the FROM clause
+};
+using FlinkValues = std::map<std::string, FlinkValue>;
+
 [[nodiscard]] std::string flink_name(std::string_view name);
 [[nodiscard]] std::string flink_string(std::string_view text);
+[[nodiscard]] std::string flink_json_string(std::string_view text);
 // REQUIRES: the length is a whole number of milliseconds.
 [[nodiscard]] std::string flink_interval(Time length);
-// Returns the Flink type with the same range of values as a DuckDB type, or "" if there is none.
-[[nodiscard]] std::string flink_type(const std::string& type);
+// Appends an item to a list that is separated by commas. An empty item is ignored.
+void add_item(std::string& list, const std::string& item);
 
-// Returns a SQL expression of the given type. Evaluating it fails the job with `message`, followed
-// by the value of the expression `detail`. REQUIRES: `detail` does not evaluate to NULL.
-[[nodiscard]] std::string flink_error(const std::string& message, const std::string& detail,
-                                      const std::string& type);
-
-// Returns SQL that converts milliseconds since 1970 to a timestamp, and fails the job if the year
-// is not between 1 and 9999.
-[[nodiscard]] std::string flink_timestamp(const std::string& millis);
+// Returns a call of a function in flink/java/Functions.java, whose result has this descriptor.
+[[nodiscard]] std::string flink_call(std::string_view name, const std::string& descriptor,
+                                     const std::vector<std::string>& arguments);
+// Returns a left join with an asynchronous table function, whose column is named `result`.
+[[nodiscard]] std::string flink_async_join(const std::string& call, const std::string& result);
+// Returns a condition that is true if `test` is, and otherwise fails the job with `message`.
+[[nodiscard]] std::string flink_assertion(const std::string& test, const std::string& message);
 
 // Returns the message for a feature that cannot be translated.
 [[nodiscard]] inline std::string flink_unsupported_message(const std::string& feature) {

@@ -1,0 +1,658 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/flink/tables.h"
+
+#include <algorithm>
+#include <fstream>
+#include <map>
+#include <set>
+#include <sstream>
+
+#include "base/text.h"
+#include "programs/stream/connectors/kafka/client.h"
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/connectors/table_query.h"
+
+namespace quorate::stream::flink {
+namespace {
+
+using kernel::add_item;
+using kernel::flink_assertion;
+using kernel::flink_call;
+using kernel::flink_interval;
+using kernel::flink_name;
+using kernel::flink_string;
+using kernel::FlinkValue;
+using Properties = std::map<std::string, std::string>;
+
+// Raise it, here and in flink/java/Format.java, when a job needs a change in that folder.
+constexpr const char* kLibraryVersion = "1";
+constexpr kernel::Time kDefaultAheadMaxMicros = kernel::Time{86'400} * 1'000'000;
+
+// Returns the value of sasl.jaas.config for Kafka's Java client. Flink's connector shades that
+// client, so the name of the login module has Flink's prefix.
+Result<std::string> jaas_config(Properties& properties) {
+  const std::string mechanism = properties["sasl.mechanism"];
+  if (mechanism != "PLAIN" && !mechanism.starts_with("SCRAM-")) {
+    return unsupported("the SASL mechanism " + (mechanism.empty() ? "GSSAPI" : mechanism));
+  }
+  std::string login = "org.apache.flink.kafka.shaded.org.apache.kafka.common.security.";
+  login += mechanism == "PLAIN" ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
+  login += " required";
+  for (const std::string name : {"username", "password"}) {
+    login += " " + name + "=\"";
+    for (const char byte : properties["sasl." + name]) {
+      if (byte == '"' || byte == '\\') {
+        login += std::string{'\\', byte};
+      } else {
+        login += byte;
+      }
+    }
+    login += '"';
+  }
+  return login + ";";
+}
+
+// Converts the settings of librdkafka to those of the Java client. Certificates and keys are sent
+// as text, because the machines of Flink do not have the worker's files.
+Result<Properties> client_settings(const kernel::ConnectorTable& table, bool reads_files) {
+  static const Properties kNames = {{"security.protocol", "security.protocol"},
+                                    {"sasl.mechanism", "sasl.mechanism"},
+                                    {"sasl.username", ""},
+                                    {"sasl.password", ""},
+                                    {"socket.nagle.disable", ""},  // Java always disables it
+                                    {"client.id", "client.id"},
+                                    {"compression.type", "compression.type"},
+                                    {"linger.ms", "linger.ms"},
+                                    {"ssl.ca.pem", "ssl.truststore.certificates"},
+                                    {"ssl.certificate.pem", "ssl.keystore.certificate.chain"},
+                                    {"ssl.key.pem", "ssl.keystore.key"},
+                                    {"ssl.key.password", "ssl.key.password"}};
+  const auto settings = kafka::user_settings(table);
+  RETURN_IF_ERROR(settings);
+  Properties properties;
+  Properties result;
+  for (auto [name, value] : *settings) {
+    const std::string pem = name.substr(0, name.rfind('.')) + ".pem";
+    if (name.ends_with(".location") && kNames.contains(pem)) {
+      std::ostringstream text;
+      if (reads_files && !(text << std::ifstream(value).rdbuf())) {
+        return Status(Code::kUnavailable, "cannot read " + value + ", which " + name + " names");
+      }
+      name = pem;
+      value = text.str();
+    }
+    if (name == "sasl.mechanisms") {
+      name = "sasl.mechanism";
+    }
+    if (!kNames.contains(name)) {
+      return unsupported("the Kafka setting " + name);
+    }
+    properties[name] = result[kNames.at(name)] = value;
+  }
+  result.erase("");
+  if (result.contains("client.id")) {  // a source has several clients, and names them itself
+    result["client.id.prefix"] = result["client.id"];
+  }
+  for (const auto& [text, type] : {std::pair("ssl.ca.pem", "ssl.truststore.type"),
+                                   std::pair("ssl.key.pem", "ssl.keystore.type")}) {
+    if (properties.contains(text)) {
+      result[type] = "PEM";
+    }
+  }
+  // When a script is only being validated (`reads_files` is false), the SASL settings may be
+  // missing, because they may be set only on the workers. The login is skipped in that case.
+  if ((reads_files || properties.contains("sasl.mechanism")) &&
+      lower_case(properties["security.protocol"]).starts_with("sasl")) {
+    const auto login = jaas_config(properties);
+    RETURN_IF_ERROR(login);
+    result["sasl.jaas.config"] = *login;
+  }
+  return result;
+}
+
+// Returns the options that a table has both as a source and as a sink.
+Result<Properties> connector_options(const kernel::ConnectorTable& table, const std::string& job) {
+  if (!is_in_kafka(table)) {
+    return Properties{{"connector", "filesystem"}, {"path", option(table, "path")}};
+  }
+  const auto settings = client_settings(table, !job.empty());
+  RETURN_IF_ERROR(settings);
+  Properties options = {{"connector", "kafka"},
+                        {"topic", kafka::topic_of(table)},
+                        {"properties.bootstrap.servers", option(table, "brokers")}};
+  for (const auto& [name, value] : *settings) {
+    options["properties." + name] = value;
+  }
+  return options;
+}
+
+std::string create_table(const std::string& name, const std::string& columns,
+                         const Properties& options) {
+  std::string list;
+  for (const auto& [key, value] : options) {
+    add_item(list, flink_string(key) + " = " + flink_string(value));
+  }
+  return "CREATE TEMPORARY TABLE " + flink_name(name) + " (" + columns + ") WITH (" + list + ")";
+}
+
+// The columns that one instance of the format reads or writes: a message, or its key.
+struct FormatColumns {
+  std::string definitions;
+  std::string names;  // as the option key.fields lists them
+  std::string descriptors;
+  size_t count = 0;
+
+  // `field` is the name in the message, and `column` the name in Flink.
+  void add(const std::string& field, const std::string& column, const FlinkValue& value) {
+    add_item(definitions, flink_name(column) + " " + value.flink_type);
+    names += (count++ == 0 ? "" : ";") + column;
+    add_item(descriptors, json_string(field) + ":" + value.descriptor);
+  }
+
+  // `prefix` is "key." or "value." for Kafka, and empty for a file.
+  void configure(const std::string& prefix, Properties format, Properties& options) const {
+    format.insert({{"version", kLibraryVersion}, {"columns", "{" + descriptors + "}"}});
+    options[prefix + "format"] = "quorate";
+    for (const auto& [name, value] : format) {
+      options[prefix + "quorate." + name] = value;
+    }
+    if (prefix == "key.") {
+      options.insert({{"key.fields", names}, {"value.fields-include", "EXCEPT_KEY"}});
+    }
+  }
+};
+
+std::string value_prefix(const kernel::ConnectorTable& table) {
+  return is_in_kafka(table) ? "value." : "";
+}
+
+// Returns a value of this DuckDB type.
+Result<FlinkValue> value_of_type(kernel::Engine& engine, const std::string& type, std::string sql) {
+  auto value = engine.flink_value({}, "NULL::" + type);
+  RETURN_IF_ERROR(value);
+  value->sql = std::move(sql);
+  return value;
+}
+
+// A source is a table of parsed messages, and a view that adds the computed columns.
+class SourceTranslator {
+ public:
+  SourceTranslator(kernel::Engine& engine, const kernel::ConnectorTable& table, Properties options)
+      : engine_(engine),
+        table_(table),
+        skips_errors_(option(table, "on_error") == "skip"),
+        is_debezium_(option(table, "format") == "debezium"),
+        options_(std::move(options)),
+        from_(flink_name(table.name + "$messages")) {}
+
+  Result<std::vector<std::string>> translate(const kernel::FlinkQuery& queries) {
+    RETURN_IF_ERROR(add_fields());
+    RETURN_IF_ERROR(add_message_key());
+    RETURN_IF_ERROR(add_metadata());
+    const bool has_time = !table_.event_time.empty() && !table_.is_changelog;
+    if (has_time) {
+      RETURN_IF_ERROR(add_watermark(queries));
+    }
+    for (const kernel::ComputedColumn& column : table_.computed) {
+      RETURN_IF_ERROR(add_computed(column));
+    }
+    std::string list = has_time ? flink_name(kernel::kFlinkRowtime) : "";
+    for (const kernel::ColumnSpec& column : table_.columns) {
+      if (values_.contains(column.name)) {
+        add_item(list, "CASE WHEN " + is_needed(column.name) + " THEN " +
+                           values_.at(column.name).sql + " END AS " + value_name(column.name));
+      }
+    }
+    std::string rows = "SELECT " + list + " FROM " + from_;
+    if (has_time && queries.needs_event_time) {
+      rows += " WHERE " + flink_assertion(values_.at(table_.event_time).sql + " IS NOT NULL",
+                                          "this job needs an event time in each row");
+    }
+    const auto view = table_.is_changelog ? last_row_of_each_key(rows) : Result<std::string>(rows);
+    RETURN_IF_ERROR(view);
+    return std::vector{create_table(table_.name + "$messages", definitions_, options_),
+                       "CREATE TEMPORARY VIEW " + flink_name(table_.name) + " AS " + *view};
+  }
+
+ private:
+  static std::string value_name(const std::string& column) {
+    return flink_name(column + kernel::kFlinkValueSuffix);
+  }
+
+  [[nodiscard]] Properties format(const std::string& syntax, const std::string& key) const {
+    Properties options = {{"syntax", syntax},
+                          {"timestamps", timestamp_format(table_)},
+                          {"skip", skips_errors_ ? "true" : "false"}};
+    if (!key.empty()) {
+      options["key"] = key.substr(1);
+    }
+    return options;
+  }
+
+  [[nodiscard]] std::string syntax() const {
+    if (has_verbatim_format(table_)) {
+      return "VERBATIM";
+    }
+    if (is_debezium_) {
+      return "DEBEZIUM";
+    }
+    return table_.is_changelog && is_in_kafka(table_) ? "UPSERT" : "JSON";
+  }
+
+  // A deletion may lack all fields but those of its key, so a computed column could fail for it.
+  [[nodiscard]] std::string is_needed(const std::string& column) const {
+    if (!table_.is_changelog || column == kernel::kDeleted ||
+        std::ranges::count(table_.key, column) > 0) {
+      return "TRUE";
+    }
+    return values_.at(kernel::kDeleted).sql + " IS NOT TRUE";
+  }
+
+  // The same fields are parsed as in the built-in engine, so the same messages are unreadable.
+  Status add_fields() {
+    const std::vector<kernel::ColumnSpec> inputs = without_computed(table_).columns;
+    const std::vector<bool> is_required = required_columns(engine_, table_);
+    FormatColumns fields;
+    std::string key;
+    for (size_t i = 0; i < inputs.size(); ++i) {
+      if (!is_required[i]) {
+        continue;
+      }
+      const std::string column = "$field" + std::to_string(i);
+      const auto value = value_of_type(engine_, inputs[i].type, flink_name(column));
+      RETURN_IF_ERROR(value);
+      if (std::ranges::count(table_.key, inputs[i].name) > 0) {
+        key += ";" + std::to_string(fields.count);
+      }
+      fields.add(inputs[i].name, column, values_[inputs[i].name] = *value);
+    }
+    fields.configure(value_prefix(table_), format(syntax(), key), options_);
+    definitions_ = fields.definitions;
+    return Status::success();
+  }
+
+  // The key of a message is the value of _key, and has the PRIMARY KEY of a tombstone.
+  Status add_message_key() {
+    const auto whole = std::ranges::find(table_.message, "_key", &kernel::ColumnSpec::name);
+    if (!is_in_kafka(table_) || (whole == table_.message.end() && !table_.is_changelog)) {
+      return Status::success();
+    }
+    const bool is_parsed = std::ranges::all_of(
+        table_.key, [this](const auto& name) { return values_.contains(name); });
+    FormatColumns fields;
+    std::string key;
+    for (size_t i = 0; is_parsed && i < table_.key.size(); ++i) {
+      const std::string column = "$key" + std::to_string(i);
+      FlinkValue& value = values_.at(table_.key[i]);
+      fields.add(table_.key[i], column, value);
+      key += ";" + std::to_string(i);
+      value.sql = is_debezium_ ? "COALESCE(" + value.sql + ", " + flink_name(column) + ")"
+                               : "COALESCE(" + flink_name(column) + ", " + value.sql + ")";
+    }
+    const auto value =
+        value_of_type(engine_, whole == table_.message.end() ? "VARCHAR" : whole->type, "`$key`");
+    RETURN_IF_ERROR(value);
+    fields.add("$key", "$key", *value);
+    values_.emplace("_key", *value);
+    fields.configure("key.", format(is_debezium_ ? "DEBEZIUM_KEY" : "KEY", key), options_);
+    add_item(definitions_, fields.definitions);
+    return Status::success();
+  }
+
+  Status add_metadata() {
+    for (const kernel::ColumnSpec& column : table_.message) {
+      if (column.name == "_key") {
+        continue;
+      }
+      const std::string name = flink_name("$" + column.name);
+      auto value = value_of_type(engine_, column.type, name);
+      RETURN_IF_ERROR(value);
+      const bool is_headers = column.name == "_headers";
+      add_item(definitions_, name + " " + (is_headers ? "MAP<STRING, BYTES>" : value->flink_type) +
+                                 " METADATA FROM '" + column.name.substr(1) + "' VIRTUAL");
+      if (is_headers) {
+        value->sql = flink_call("read_headers", value->descriptor, {name});
+      }
+      values_[column.name] = *value;
+    }
+    return Status::success();
+  }
+
+  // The format derives the rowtime from a field, because Flink would compute an expression again
+  // for each use. Any other event time must be one expression over the table of messages.
+  Status add_rowtime() {
+    const std::string time = flink_name(kernel::kFlinkRowtime);
+    if (values_.contains(table_.event_time)) {
+      options_[value_prefix(table_) + "quorate.time"] = table_.event_time;
+      add_item(definitions_, time + " TIMESTAMP(3)");
+      return Status::success();
+    }
+    kernel::FlinkValues values = values_;
+    for (auto column = table_.computed.begin(); !values.contains(table_.event_time); ++column) {
+      auto value = engine_.flink_value(values, column->expression);
+      if (value.ok() && value->may_fail && skips_errors_) {
+        value = engine_.flink_value(values, "TRY(" + column->expression + ")");
+      }
+      RETURN_IF_ERROR(value);
+      values[column->name] = *value;
+    }
+    // A row without a time needs a valid rowtime, which must not advance the watermark.
+    add_item(definitions_, time + " AS CAST(COALESCE(" + values.at(table_.event_time).sql +
+                               ", TIMESTAMP '1970-01-01 00:00:00.001') AS TIMESTAMP(3))");
+    return Status::success();
+  }
+
+  // The watermark is delayed by an extra 1 ms. This compensates for Flink, which treats a row
+  // exactly at the watermark as late, and closes a window 1 ms before its end. With session windows
+  // the extra delay is 2 ms, because a row exactly at the end of a session still belongs to it.
+  //
+  // An event time before 1970 fails the job. Without this check, Flink operators that start with a
+  // watermark of 0 would silently drop the row.
+  Status add_watermark(const kernel::FlinkQuery& queries) {
+    if (!table_.watermark_delay || *table_.watermark_delay % kernel::kFlinkTimeUnit != 0) {
+      return unsupported("the watermark of table " + table_.name +
+                         ", which must be a column minus a constant number of milliseconds");
+    }
+    RETURN_IF_ERROR(add_rowtime());
+    const std::string time = flink_name(kernel::kFlinkRowtime);
+    const kernel::Time delay = *table_.watermark_delay;
+    const kernel::Time ahead = table_.ahead_max > 0 ? table_.ahead_max : kDefaultAheadMaxMicros;
+    add_item(definitions_,
+             "WATERMARK FOR " + time + " AS CASE WHEN " +
+                 flink_assertion(time + " > TIMESTAMP '1970-01-01 00:00:00'",
+                                 "an event time must be after the start of 1970") +
+                 " AND " + time + " <= LOCALTIMESTAMP + " + flink_interval(delay + ahead) +
+                 " THEN " + time + " - " +
+                 flink_interval(delay + (queries.has_session ? 2 : 1) * kernel::kFlinkTimeUnit) +
+                 " END");
+    // There is no default: Flink's timeout also expires for a partition with unread messages, whose
+    // rows are then dropped as late.
+    if (const std::string idle = option(table_, "idle"); !idle.empty()) {
+      options_["scan.watermark.idle-timeout"] = idle == "0" ? "1 ms" : idle + " s";
+    }
+    return Status::success();
+  }
+
+  // Flink cannot catch an error. So if errors are skipped, DuckDB computes the value inside a list,
+  // which is NULL only after an error.
+  Status add_computed(const kernel::ComputedColumn& column) {
+    const std::string name = "computed" + std::to_string(values_.size());
+    auto value = engine_.flink_value(values_, column.expression, name + "_result");
+    RETURN_IF_ERROR(value);
+    std::string rest = value->join;
+    if (value->may_fail && skips_errors_) {
+      const auto list =
+          engine_.flink_value(values_, "TRY([" + column.expression + "])", name + "_result");
+      RETURN_IF_ERROR(list);
+      rest = list->join + " WHERE " + list->sql + " IS NOT NULL OR NOT (" + is_needed(column.name) +
+             ")";
+      value->sql = flink_call("member", value->descriptor, {list->sql, "0"});
+    }
+    from_ = "(SELECT *, " + std::exchange(value->sql, name) + " AS " + name + " FROM " + from_ +
+            rest + ")";
+    values_[column.name] = *value;
+    return Status::success();
+  }
+
+  // Debezium's tombstone is ignored if its key is missing. The format has checked all other events.
+  Result<std::string> last_row_of_each_key(const std::string& changes) const {
+    std::string keys;
+    std::string has_key = "TRUE";
+    for (const std::string& name : table_.key) {
+      if (!values_.at(name).is_groupable) {
+        return unsupported("the type " + values_.at(name).type + " in the PRIMARY KEY of table " +
+                           table_.name);
+      }
+      add_item(keys, value_name(name));
+      has_key += " AND " + value_name(name) + " IS NOT NULL";
+    }
+    if (!skips_errors_ && !is_debezium_) {
+      has_key = flink_assertion(has_key, "the key of table " + table_.name + " is missing or NULL");
+    }
+    return "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY " + keys +
+           " ORDER BY PROCTIME() DESC) AS `$age` FROM (" + changes + ") WHERE " + has_key +
+           ") WHERE `$age` = 1 AND " + value_name(kernel::kDeleted) + " IS NOT TRUE";
+  }
+
+  kernel::Engine& engine_;
+  const kernel::ConnectorTable& table_;
+  const bool skips_errors_;
+  const bool is_debezium_;
+  Properties options_;
+  std::string definitions_;     // the columns of the table of messages
+  std::string from_;            // that table, with the computed columns so far
+  kernel::FlinkValues values_;  // the columns and the metadata, as expressions over from_
+};
+
+// A sink's columns are the value of a message, followed by its key and its metadata.
+class SinkTranslator {
+ public:
+  SinkTranslator(kernel::Engine& engine, const kernel::ConnectorTable& table, Properties options)
+      : engine_(engine), table_(table), options_(std::move(options)) {}
+
+  Result<FlinkSink> translate(const kernel::Plan& plan) {
+    for (const kernel::ColumnSpec& column : table_.columns) {
+      const auto value = value_of_type(engine_, column.type, "r" + std::to_string(columns_.size()));
+      RETURN_IF_ERROR(value);
+      columns_[column.name] = *value;
+    }
+    const bool has_key = !table_.key.empty() || table_.options.contains("key");
+    const bool writes_changes = plan.is_updating() && !has_key;
+    RETURN_IF_ERROR(add_value(writes_changes, plan.flink.is_updating));
+    const auto key = has_key ? add_key() : Result<std::string>(std::string());
+    RETURN_IF_ERROR(key);
+    RETURN_IF_ERROR(add_metadata());
+    if (plan.is_updating() && has_key) {
+      options_["connector"] = "upsert-kafka";
+      options_.erase("key.fields");
+      add_item(definitions_, "PRIMARY KEY (" + *key + ") NOT ENFORCED");
+    }
+    const std::string name = table_.name + "$sink";
+    std::string rows = "(" + plan.flink.select + ")";
+    if (writes_changes && plan.flink.is_updating) {
+      rows = "TO_CHANGELOG(input => " + rows + ")";
+    }
+    return FlinkSink{
+        create_table(name, definitions_, options_),
+        "INSERT INTO " + flink_name(name) + " SELECT " + list_ + " FROM " + rows + joins_};
+  }
+
+ private:
+  Result<FlinkValue> evaluate(const std::string& expression) {
+    return engine_.flink_value(columns_, expression, "result" + std::to_string(count_));
+  }
+
+  // The format writes most types as text itself. A cast would hide from Flink that a key is unique.
+  Result<FlinkValue> evaluate_as_text(const std::string& expression) {
+    const auto value = evaluate(expression);
+    RETURN_IF_ERROR(value);
+    const bool is_escaped = value->type == "BLOB" && option(table_, "format") != "raw";
+    if (value->is_groupable && value->descriptor.starts_with('"') && !is_escaped) {
+      return value;
+    }
+    return evaluate("(" + expression + ")::VARCHAR");
+  }
+
+  void select(const std::string& sql, const std::string& join) {
+    add_item(list_, sql);
+    joins_ += join;
+    ++count_;
+  }
+
+  void add(FormatColumns& fields, const std::string& field, const FlinkValue& value) {
+    fields.add(field, "c" + std::to_string(count_), value);
+    select(value.sql, value.join);
+  }
+
+  Status add_value(bool writes_changes, bool has_retractions) {
+    FormatColumns fields;
+    std::string syntax = writes_changes ? "CHANGES" : "JSON";
+    if (has_verbatim_format(table_) || table_.options.contains("value")) {
+      const std::string expression = option(table_, "value");
+      const auto value = evaluate_as_text(
+          expression.empty() ? sql_identifier(table_.columns.front().name) : expression);
+      RETURN_IF_ERROR(value);
+      add(fields, "value", *value);
+      syntax = is_in_kafka(table_) ? "VERBATIM" : "LINE";
+    } else {
+      for (const kernel::ColumnSpec& column : table_.columns) {
+        add(fields, column.name, columns_.at(column.name));
+      }
+    }
+    if (writes_changes) {
+      const auto flag = value_of_type(
+          engine_, "BOOLEAN", has_retractions ? "op IN ('UPDATE_BEFORE', 'DELETE')" : "FALSE");
+      RETURN_IF_ERROR(flag);
+      add(fields, kernel::kDeleted, *flag);
+    }
+    fields.configure(value_prefix(table_), {{"syntax", syntax}}, options_);
+    definitions_ = fields.definitions;
+    return Status::success();
+  }
+
+  // Returns the columns of the key. Several of them are written as a JSON object.
+  Result<std::string> add_key() {
+    const std::string expression = option(table_, "key");
+    FormatColumns fields;
+    if (expression.empty() && table_.key.size() > 1) {
+      for (const kernel::ColumnSpec& column : table_.columns) {
+        if (std::ranges::count(table_.key, column.name) > 0) {
+          add(fields, column.name, columns_.at(column.name));
+        }
+      }
+    } else {
+      // The engine writes a PRIMARY KEY as text, also in the format raw.
+      const bool is_blob = expression.empty() && columns_.at(table_.key[0]).type == "BLOB";
+      const auto value = evaluate_as_text(expression.empty() ? sql_identifier(table_.key[0]) +
+                                                                   (is_blob ? "::VARCHAR" : "")
+                                                             : expression);
+      RETURN_IF_ERROR(value);
+      add(fields, "key", *value);
+    }
+    fields.configure("key.", {{"syntax", fields.count > 1 ? "JSON" : "VERBATIM"}}, options_);
+    add_item(definitions_, fields.definitions);
+    std::ranges::replace(fields.names, ';', ',');
+    return fields.names;
+  }
+
+  Status add_metadata() {
+    if (const std::string time = option(table_, "timestamp"); !time.empty()) {
+      const auto value = evaluate("epoch_ms((" + time + ")::TIMESTAMP)");
+      RETURN_IF_ERROR(value);
+      const std::string is_valid =
+          flink_assertion("(" + value->sql + " > 0) IS NOT FALSE",
+                          "the timestamp of a message must be after the start of 1970");
+      add_item(definitions_, "`timestamp` TIMESTAMP_LTZ(3) METADATA");
+      select("CASE WHEN " + is_valid + " THEN TO_TIMESTAMP_LTZ(" + value->sql + ", 3) END",
+             value->join);
+    }
+    if (const std::string headers = option(table_, "headers"); !headers.empty()) {
+      auto value = evaluate(headers);
+      if (value.ok() && value->type != "MAP(VARCHAR, BLOB)") {
+        value = evaluate("(" + headers + ")::MAP(VARCHAR, VARCHAR)");
+      }
+      RETURN_IF_ERROR(value);
+      add_item(definitions_, "`headers` MAP<STRING, BYTES> METADATA");
+      select(flink_call("write_headers", R"("HEADERS")",
+                        {value->sql, flink_string(value->descriptor)}),
+             value->join);
+    }
+    return Status::success();
+  }
+
+  kernel::Engine& engine_;
+  const kernel::ConnectorTable& table_;
+  Properties options_;
+  kernel::FlinkValues columns_;  // the results of the query
+  std::string definitions_;
+  std::string list_;  // the values for definitions_
+  std::string joins_;
+  size_t count_ = 0;  // the number of values
+};
+
+// Flink fails on a topic that does not exist yet, but waits for one that matches a pattern.
+void wait_for_topic(Properties& options) {
+  options["topic-pattern"] = "\\Q" + options["topic"] + "\\E";
+  options["scan.topic-partition-discovery.interval"] = "10 s";
+  options.erase("topic");
+}
+
+}  // namespace
+
+Status unsupported(const std::string& feature) {
+  return Status(Code::kInvalidArgument, kernel::flink_unsupported_message(feature));
+}
+
+Status check_table(const kernel::ConnectorTable& table) {
+  static const std::set<std::string> kSupportedOptions = {
+      "ahead", "brokers",   "changes",   "connector",  "delivery", "format",   "headers",
+      "idle",  "keep",      "key",       "on_error",   "path",     "settings", "start",
+      "stop",  "state_ttl", "timestamp", "timestamps", "topic",    "value",    "watermark"};
+  static const std::map<std::string, std::set<std::string>> kValues = {
+      {"connector", {"kafka", "file"}},
+      {"format", {"json", "debezium", "text", "raw"}},
+      {"start", {"earliest", "latest"}}};
+  const std::string table_suffix = " of table " + table.name;
+  for (const auto& [name, values] : kValues) {
+    if (table.options.contains(name) && !values.contains(option(table, name))) {
+      return unsupported(name + " = '" + option(table, name) + "'" + table_suffix);
+    }
+  }
+  for (const auto& [name, value] : table.options) {
+    if (!kSupportedOptions.contains(name)) {
+      return unsupported("the option " + name + table_suffix);
+    }
+  }
+  if (!table.arrival_column.empty()) {
+    return unsupported("_arrival, in the column " + table.arrival_column + table_suffix);
+  }
+  return Status::success();
+}
+
+Result<std::vector<std::string>> define_source(kernel::Engine& engine,
+                                               const kernel::ConnectorTable& table,
+                                               const std::string& job,
+                                               const kernel::FlinkQuery& queries) {
+  auto options = connector_options(table, job);
+  RETURN_IF_ERROR(options);
+  if (is_in_kafka(table)) {
+    const bool is_bounded = option(table, "stop") == "latest";
+    options->insert({{"scan.startup.mode",
+                      option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
+                     {"scan.bounded.mode", is_bounded ? "latest-offset" : "unbounded"},
+                     {"properties.auto.offset.reset", "none"},
+                     {"properties.isolation.level", "read_committed"}});
+    if (!is_bounded) {  // a bounded source would end at once, as if the topic were empty
+      wait_for_topic(*options);
+    }
+  }
+  return SourceTranslator(engine, table, std::move(*options)).translate(queries);
+}
+
+Result<FlinkSink> define_sink(kernel::Engine& engine, const kernel::ConnectorTable& table,
+                              const std::string& job, const kernel::Plan& plan) {
+  auto options = connector_options(table, job);
+  RETURN_IF_ERROR(options);
+  if (is_in_kafka(table)) {
+    options->insert(
+        {{"sink.delivery-guarantee",
+          option(table, "delivery") == "at_least_once" ? "at-least-once" : "exactly-once"},
+         {"sink.transactional-id-prefix", "quorate-" + job + "/" + table.name},
+         // The timeout must be long enough for a transaction to survive a restart of the job. 15
+         // minutes is the maximum that brokers allow by default.
+         {"properties.transaction.timeout.ms", "900000"}});
+  } else if (plan.is_updating() || !table.key.empty()) {
+    return unsupported(
+        "a file as a sink with a key, or of a query that updates or deletes its earlier results. "
+        "Use a Kafka topic as the sink");
+  } else {
+    // A file is hidden until Flink has closed it, which takes 30 minutes by default. With these
+    // options, each check closes all open files.
+    options->insert({{"sink.rolling-policy.check-interval", "10 s"},
+                     {"sink.rolling-policy.rollover-interval", "1 ms"}});
+  }
+  return SinkTranslator(engine, table, std::move(*options)).translate(plan);
+}
+
+}  // namespace quorate::stream::flink
