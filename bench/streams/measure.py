@@ -29,6 +29,7 @@ import kafka_broker  # noqa: E402
 import pipeline  # noqa: E402
 import pytest  # noqa: E402
 import redis  # noqa: E402
+import runner  # noqa: E402
 import slow_paths  # noqa: E402
 from cluster import SETTINGS, STEADY, Cluster  # noqa: E402
 from quorate import Queue, streams  # noqa: E402
@@ -457,8 +458,13 @@ def measure_all(report, directory, options):
         if report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0", "flink_q5", "flink_sum",
                         "pipeline_p99", "pipeline_bare_p99", "pipeline_ratio"):
             measure_kafka(report, directory, events, options)
+        if report.wants(*runner.SQL_ROWS, *runner.PYTHON_ROWS):
+            with kafka_broker.Broker(directory / "runner_kafka") as broker:
+                runner.measure(report, directory, broker, min(events, 500_000))
     except pytest.skip.Exception as lack:
         print(f"Kafka is not measured: {lack}")
+    except flink.Missing as lack:
+        print(f"Apache Flink is not measured: {lack}")
 
 
 def main():
