@@ -25,6 +25,8 @@ constexpr size_t kPieceBytes = 256 * 1024;
 // An input or output buffer up to this capacity is kept for reuse. The limit is small, because
 // thousands of connections may be idle.
 constexpr size_t kKeptBytesMax = 16 * 1024;
+// A full input buffer up to this size grows eightfold, because each step costs a copy and a read.
+constexpr size_t kFastGrowthBytesMax = 32 * 1024;
 // The minimum capacity of an output buffer. It is too large for the small-string optimization, so
 // the bytes keep their address if the vector of buffers grows during a write.
 constexpr size_t kPieceBytesMin = 64;
@@ -321,7 +323,8 @@ void Connection::prepare_input_buffer() {
     input_end_ -= std::exchange(input_begin_, 0);
   }
   if (input_end_ * 2 > input_.size() && input_.size() < sizes.max) {
-    input_.resize(std::min(input_.size() * 2, sizes.max));
+    const size_t factor = input_.size() <= kFastGrowthBytesMax ? 8 : 2;
+    input_.resize(std::min(input_.size() * factor, sizes.max));
   }
 }
 
