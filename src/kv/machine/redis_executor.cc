@@ -209,6 +209,9 @@ ExecutionMode RedisExecutor::effort_of(std::string_view command) {
 
 redis::Outcome RedisExecutor::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                                    redis::ReplyWriter& reply, redis::LookupCounters& lookups) {
+  if (!keys_.keyspaces().is_live(batch.keyspace)) {
+    return redis::Outcome::kTooLong;  // the caller then sends a query, which gets the error
+  }
   const RedisStore view(*this, batch.keyspace, now);
   redis::BatchContext context{.view = view,
                               .access = batch.access,
@@ -234,6 +237,8 @@ Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
   if (query.kind == RedisBatch::Kind::kEffects) {
     return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
   }
+  // A new keyspace may already have its name, so an empty result could be stale.
+  RETURN_IF_ERROR(keys_.keyspaces().check_not_dropped(query.keyspace));
   const RedisStore view(*this, query.keyspace, now);
   redis::BatchContext context{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};

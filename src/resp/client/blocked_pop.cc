@@ -342,7 +342,7 @@ Revision WaitQueues::follow(GroupId group, Revision after) {
 // are collected before any is woken, because a woken command may complete at once and change the
 // queue.
 void WaitQueues::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
-  if (change.kind == kv::Change::Kind::kFlush) {
+  if (change.kind == kv::Change::Kind::kFlush || change.kind == kv::Change::Kind::kDrop) {
     return on_gap(group);
   }
   const auto entry = change.kind > kv::Change::Kind::kExpire
