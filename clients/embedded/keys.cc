@@ -384,13 +384,18 @@ namespace {
 constexpr uint32_t kKeyspacesPerPage = 1000;
 
 KeyspaceInfo info_of(const kv::Keyspace& keyspace) {
-  return {keyspace.name, static_cast<uint32_t>(keyspace.partitions.size()),
-          keyspace.settings.keys_max, keyspace.settings.bytes_max,
-          keyspace.settings.compress_above};
+  return {keyspace.name,
+          static_cast<uint32_t>(keyspace.partitions.size()),
+          keyspace.settings.keys_max,
+          keyspace.settings.bytes_max,
+          keyspace.settings.compress_above,
+          keyspace.settings.has_local_reads,
+          keyspace.settings.is_volatile};
 }
 
 kv::Keyspaces::SettingsUpdate settings_update_of(const KeyspaceOptions& options) {
-  return {options.keys_max, options.bytes_max, options.compress_above};
+  return {options.keys_max, options.bytes_max, options.compress_above, options.local_reads,
+          options.is_volatile};
 }
 
 // Runs `action(keyspaces, done)` on the node's thread and waits for its result.

@@ -478,10 +478,16 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
 // restore may have created it.
 Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
+  if (keyspace.settings.is_volatile) {
+    settings["volatile"] = true;
+  }
+  if (keyspace.settings.has_local_reads) {
+    settings["local_reads"] = true;
+  }
   if (keyspace.object == 0) {
     const bool has_default_compression =
         keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
-    if (has_default_compression) {
+    if (has_default_compression && !keyspace.settings.has_local_reads) {
       return Status::success();
     }
     return update_keyspace(keyspace.name, settings);

@@ -149,7 +149,7 @@ TEST(commands, a_usage_error_points_to_the_help) {
       {kv_main, {"watch", "--count", "x"}, "--count must be"},
       {backup_main, {"verify"}, "usage: quorate backup verify FILE|DIR|-"},
       {restore_main, {}, "usage: quorate backup restore FILE|DIR|-"},
-      {keyspace_main, {"change", "a"}, "give --keys-max, --bytes-max or"},
+      {keyspace_main, {"change", "a"}, "give --keys-max, --bytes-max,"},
       {keyspace_main, {"create", "a", "--partitions", "x"}, "--partitions must be"},
       {keyspace_main, {"create", "a", "--keys-max", "x"}, "--keys-max must be"},
       {kv_main, {"rate-limit", "a", "--burst", "x"}, "--burst must be"},

@@ -12,6 +12,7 @@
 #include "base/parse.h"
 #include "base/text.h"
 #include "state/sessions.h"
+#include "state/volatile_group.h"
 #include "verb/check.h"
 
 namespace quorate::http {
@@ -441,7 +442,8 @@ void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json
 
 void add_origin_headers(const state::AnswerOrigin& origin, Response& response) {
   response.headers.reserve(response.headers.size() + 5);
-  response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
+  response.headers.emplace_back("Quorate-Group",
+                                std::to_string(state::raft_group_of(origin.group).value()));
   response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
   response.headers.emplace_back("Quorate-Node", std::to_string(origin.node.value()));
   // The staleness is unknown if the replica has not heard the leader's commit index recently. The

@@ -525,11 +525,13 @@ void Node::on_group_count_changed() {
 // ---- local reads --------------------------------------------------------------------------------
 
 state::LocalReadView Node::peek(GroupId id, state::ServiceId service) {
-  Group* const local_group = group(id);
+  const Group* const local_group = group(state::raft_group_of(id));
   if (local_group == nullptr || !failure().ok()) {
     return state::LocalReadView{};
   }
-  return local_group->state().peek(service);
+  const GroupState* const replica =
+      state::is_volatile(id) ? local_group->volatile_state() : &local_group->state();
+  return replica == nullptr ? state::LocalReadView{} : replica->peek(service);
 }
 
 state::LocalReadView Node::read_if_leader(GroupId id, state::ServiceId service) {

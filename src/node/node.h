@@ -128,6 +128,12 @@ class Node final : public state::Proposer,
   // Tells the peers whether this node's own disk is nearly full.
   void report_short_of_disk(bool is_short) { peers_.own_report().is_short_of_disk = is_short; }
 
+  // Returns the groups whose volatile partitions this node has found empty since the last call,
+  // because it has become their leader.
+  [[nodiscard]] std::set<GroupId> take_emptied_groups() {
+    return std::exchange(context_.emptied_groups, {});
+  }
+
   // ---- other nodes ------------------------------------------------------------------------------
   void on_frame(NodeId from, std::string_view frame) override;
   void on_link(NodeId peer, bool up) override;

@@ -396,6 +396,9 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
     }
     ++at;
     balance_cursor_ = id;
+    if (node_.group(id)->count_volatile_partitions() > 0) {
+      continue;  // the next leader would start without their values
+    }
     const auto led_group = led_groups_.find(id);
     if (led_group != led_groups_.end() && own_report.is_busy() &&
         now_ < led_group->second.since + kBusyLeaderWaitMax) {

@@ -795,6 +795,16 @@ void collect_write_stalls(const node::WriteStalls& stalls, Metrics& metrics) {
   }
 }
 
+void collect_process(Metrics& metrics) {
+  const os::ProcessUsage usage = os::process_usage();
+  metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
+      .set(static_cast<int64_t>(usage.resident_bytes));
+  metrics.gauge("quorate_process_descriptors", "Open descriptors.")
+      .set(static_cast<int64_t>(usage.descriptors));
+  set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
+              static_cast<uint64_t>((usage.user_time + usage.system_time).micros()));
+}
+
 void collect_net(const os::Net::Counters& net, Metrics& metrics) {
   set_counter(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.",
               net.bytes_sent);
@@ -843,6 +853,10 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_node_slow_disk_transfers_total",
               "Leadership transfers to a node whose disk is much faster.",
               node.slow_disk_transfers);
+  set_counter(metrics, "quorate_node_volatile_partitions_emptied_total",
+              "Partitions of volatile keyspaces that started empty, because this node became their "
+              "leader.",
+              node.volatile_partitions_emptied);
   set_counter(metrics, "quorate_node_flow_control_pauses_total",
               "Pauses of writes because a follower was behind with applying the log.",
               node.flow_control_pauses);
@@ -876,13 +890,7 @@ void NodeAdmin::collect() {
       .gauge("quorate_node_clock_skewed",
              "1 while expiry times such as EXAT are refused, because system clocks have jumped.")
       .set(deps_.node.is_clock_skewed() ? 1 : 0);
-  const os::ProcessUsage usage = os::process_usage();
-  metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
-      .set(static_cast<int64_t>(usage.resident_bytes));
-  metrics.gauge("quorate_process_descriptors", "Open descriptors.")
-      .set(static_cast<int64_t>(usage.descriptors));
-  set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
-              static_cast<uint64_t>((usage.user_time + usage.system_time).micros()));
+  collect_process(metrics);
   metrics.gauge("quorate_process_uptime_seconds", "Seconds since the process started.")
       .set((deps_.clock.now() - started_at_).millis() / 1'000);
 }

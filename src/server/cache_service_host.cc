@@ -127,4 +127,12 @@ CacheServiceHost::CacheServiceHost(service::cache::Caches& caches, node::Node& n
   });
 }
 
+void CacheServiceHost::serve_local_reads(kv::Api& kv, kv::Keyspaces& keyspaces) {
+  kv.set_caching_proposer(caches_.kv_api().proposer());
+  // Looking up the region gives the cache its size limits.
+  keyspaces.set_local_reads_observer([&caches = caches_](const std::string& name) {
+    caches.find_region(name, [](const Status&, const service::cache::Region&) {});
+  });
+}
+
 }  // namespace quorate::server

@@ -44,6 +44,8 @@ class CacheServiceHost {
                    const RedisLink::Environment& environment,
                    std::function<std::vector<NodeId>()> peers);
 
+  // Lets `kv` read the keyspaces that have local reads through this node's cache.
+  void serve_local_reads(kv::Api& kv, kv::Keyspaces& keyspaces);
   // Starts to save the write-back values that only this node has. A stopping node calls this,
   // because the next leader would not have them.
   void save_all() { caches_.expedite_flush(); }

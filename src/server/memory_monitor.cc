@@ -66,6 +66,7 @@ void MemoryMonitor::poll(Instant now) {
       now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
   check(groups);
   evict(groups);
+  evicted_keys_logged_ = std::min(evicted_keys_logged_, usage_.evicted_keys);  // a replica is gone
   if (usage_.evicted_keys > evicted_keys_logged_ && now >= next_eviction_log_at_) {
     next_eviction_log_at_ = now + kEvictionLogInterval;
     const uint64_t keys =
@@ -195,9 +196,7 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
         if (!replica.is_halted()) {
           usage.evictable += memory.evictable_bytes;
         }
-        usage.evicted_keys += memory.evicted_keys;
-        usage.expired_keys += memory.expired_keys;
-        usage.flushed_keys += memory.flushed_keys;
+        usage.count_removed_keys(memory);
         bytes = memory.used_bytes;
       }
       usage.used_by_service[static_cast<size_t>(service.id)] += bytes;
@@ -207,8 +206,21 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
         usage.fences[static_cast<size_t>(service.id)].bytes += fences.bytes;
       }
     }
+    if (const node::GroupState* const other = deps_.node.group(id)->volatile_state()) {
+      usage.add_volatile(other->machine());
+    }
   }
   return usage;
+}
+
+void MemoryMonitor::Usage::add_volatile(const state::GroupMachine& machine) {
+  const kv::State& keys = *state::machine_cast<kv::State>(machine.service(state::ServiceId::kKv));
+  const kv::State::MemoryStats memory = keys.memory();
+  used += memory.used_bytes + machine.sessions().memory_bytes();
+  used_by_service[static_cast<size_t>(state::ServiceId::kKv)] += memory.used_bytes;
+  evictable += memory.evictable_bytes;
+  volatile_evictable += memory.evictable_bytes;
+  count_removed_keys(memory);
 }
 
 // Asks the groups to evict keys, each in proportion to its evictable bytes. That includes groups in
@@ -225,21 +237,31 @@ void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
     return;
   }
   const uint64_t excess = std::min(usage_.used - bytes_max_, kShrinkStepBytes);
-  const double fraction = static_cast<double>(excess) / static_cast<double>(usage_.evictable);
+  // Volatile keys go first, so that they never displace a durable key.
+  const uint64_t volatile_excess = std::min(excess, usage_.volatile_evictable);
   for (const GroupId id : groups) {
-    const auto* const keys =
-        state::machine_cast<kv::State>(deps_.node.peek(id, state::ServiceId::kKv).machine);
-    const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
-    if (evictable == 0 || !evicting_groups_.insert(id).second) {
-      continue;
+    if (!id.none()) {
+      shrink(state::volatile_group_of(id), volatile_excess, usage_.volatile_evictable);
+      shrink(id, excess - volatile_excess, usage_.evictable - usage_.volatile_evictable);
     }
-    const kv::SetEvictionTarget command =
-        keys->shrink_by(1 + static_cast<uint64_t>(fraction * static_cast<double>(evictable)));
-    // Errors are ignored, because the next poll requests eviction again.
-    deps_.kv.send_control(
-        id, command, {.timeout = kShrinkTimeout},
-        lifetime_.guard([this, id](const auto&, const auto&) { evicting_groups_.erase(id); }));
   }
+}
+
+// Asks a group to free its share of `excess`. The groups that share it have `evictable_sum` bytes.
+void MemoryMonitor::shrink(GroupId id, uint64_t excess, uint64_t evictable_sum) {
+  const auto* const keys =
+      state::machine_cast<kv::State>(deps_.node.peek(id, state::ServiceId::kKv).machine);
+  const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
+  if (excess == 0 || evictable_sum == 0 || evictable == 0 || !evicting_groups_.insert(id).second) {
+    return;
+  }
+  const double fraction = static_cast<double>(excess) / static_cast<double>(evictable_sum);
+  const kv::SetEvictionTarget command =
+      keys->shrink_by(1 + static_cast<uint64_t>(fraction * static_cast<double>(evictable)));
+  // Errors are ignored, because the next poll requests eviction again.
+  deps_.kv.send_control(
+      id, command, {.timeout = kShrinkTimeout},
+      lifetime_.guard([this, id](const auto&, const auto&) { evicting_groups_.erase(id); }));
 }
 
 // Returns the services whose writes must be refused for lack of memory on this node. Evictable keys

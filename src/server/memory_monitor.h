@@ -67,8 +67,16 @@ class MemoryMonitor {
 
  private:
   struct Usage {
+    void add_volatile(const state::GroupMachine& machine);
+    void count_removed_keys(const kv::State::MemoryStats& memory) {
+      evicted_keys += memory.evicted_keys;
+      expired_keys += memory.expired_keys;
+      flushed_keys += memory.flushed_keys;
+    }
+
     uint64_t used = 0;  // counts against the limit
     uint64_t evictable = 0;
+    uint64_t volatile_evictable = 0;  // part of `evictable`
     uint64_t evicted_keys = 0;
     uint64_t expired_keys = 0;
     uint64_t flushed_keys = 0;
@@ -81,6 +89,7 @@ class MemoryMonitor {
   [[nodiscard]] bool confirm_limit();
   [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
   void evict(const std::vector<GroupId>& groups);
+  void shrink(GroupId id, uint64_t excess, uint64_t evictable_sum);
   [[nodiscard]] node::HeartbeatReport::MemoryPressure local_pressure() const;
   void update_refused_services();
   void explain_shortage() const;

@@ -15,6 +15,7 @@
 #include "http/bind_access.h"
 #include "http/bind_console.h"
 #include "http/docs_page.h"
+#include "kv/frontend/describe.h"
 #include "kv/frontend/http.h"
 #include "resp/client/pipeline.h"
 #include "resp/commands/families.h"
@@ -341,6 +342,7 @@ Status NodeRuntime::open_node() {
   options.program_version = kVersion;
   options.awaits_log_readers = true;
   options.cache.mutex = options_.cache_mutex;
+  options.volatile_rules = kv::make_volatile_rules(large_replies_.get());
   options.on_progress = progress_logger(log_, clock_);
   RETURN_IF_ERROR(prepare_crash_guard(options));
   Result<std::unique_ptr<node::Node>> opened_node =
@@ -376,6 +378,7 @@ Status NodeRuntime::open_node() {
       std::make_unique<CacheServiceHost>(services_->api_of<service::cache::Verbs>(), *node_,
                                          RedisLink::Environment{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
+  caches_->serve_local_reads(*kv_, *keyspaces_);
   open_console();
   console_->set_handler(kBackupRequestTag,
                         std::bind_front(&Backups::handle_peer_request, backups_.get()));
@@ -678,6 +681,7 @@ void NodeRuntime::poll_health() {
     log_refused_connections(now);
     log_dropped_connections(now);
     log_lost_writes();
+    report_emptied_keyspaces();
     if (tls_ != nullptr && certificate_watch_.poll(now)) {
       reload_certificates();
     }
@@ -688,6 +692,7 @@ void NodeRuntime::poll_health() {
   if (ready) {
     provisioner_->poll(now);
   }
+  keyspaces_->refresh_default();
   poll_memory(now);
   disk_monitor_->poll(now);
   backups_->poll(now,
@@ -779,6 +784,33 @@ void NodeRuntime::log_lost_writes() {
         "cache",
         {{"lost_writes", lost - std::exchange(lost_writes_logged_, lost)},
          {"what", "write_back values were dropped before they reached the backing store"}});
+  }
+}
+
+void NodeRuntime::report_emptied_keyspaces() {
+  const std::set<GroupId> groups = node_->take_emptied_groups();
+  const meta::State* const catalogue = node_->meta_state();
+  if (groups.empty() || catalogue == nullptr) {
+    return;
+  }
+  for (const meta::CatalogObject& object : catalogue->objects(state::ServiceId::kKv)) {
+    const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object.options);
+    const auto count = std::ranges::count_if(
+        object.partitions, [&groups](GroupId group) { return groups.contains(group); });
+    if (!settings.ok() || !settings->is_volatile || count == 0) {
+      continue;
+    }
+    const std::string what =
+        object.partitions.size() == 1
+            ? "It has a new leader, which starts without keys."
+            : "Partitions with a new leader, which starts without keys: " + std::to_string(count) +
+                  " of " + std::to_string(object.partitions.size()) + ".";
+    log_.warning("emptied", {{"keyspace", object.name}, {"what", what}});
+    console_->record_event({.severity = ClusterEvent::Severity::kWarning,
+                            .kind = "emptied",
+                            .title = "The volatile keyspace " + object.name + " was emptied",
+                            .detail = what,
+                            .service = state::ServiceId::kKv});
   }
 }
 

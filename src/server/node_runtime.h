@@ -150,6 +150,7 @@ class NodeRuntime {
   void log_dropped_connections(Instant now);
   void poll_memory(Instant now);
   void log_lost_writes();
+  void report_emptied_keyspaces();
   void finish_stop(Instant deadline);
   void keep_transferring_leadership();
   void drain_frontends(UniqueFunction<void()> done);

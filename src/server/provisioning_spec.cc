@@ -81,6 +81,14 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
     }
     return Status::success();
   }
+  if (key == "volatile" || key == "local_reads") {
+    if (value != "true" && value != "false") {
+      return invalid("must be true or false");
+    }
+    kv::Keyspaces::SettingsUpdate& requested = keyspace.requested;
+    (key == "volatile" ? requested.is_volatile : requested.has_local_reads) = value == "true";
+    return Status::success();
+  }
   std::string digits = value;
   std::erase(digits, '_');
   const bool is_number = key == "keys_max"
@@ -93,8 +101,10 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
 }
 
 Result<ProvisioningSpec::Keyspace> read_keyspace(const std::string& name, const SectionKeys& keys) {
-  RETURN_IF_ERROR(check_keys(
-      keys, {"partitions", "keys_max", "bytes_max", "eviction", "notify_keyspace_events"}, {}));
+  RETURN_IF_ERROR(check_keys(keys,
+                             {"partitions", "keys_max", "bytes_max", "eviction",
+                              "notify_keyspace_events", "volatile", "local_reads"},
+                             {}));
   if (kv::parse_database_name(name) != 0) {
     return invalid("'" + name + "' is a database of the default keyspace; choose another name");
   }
@@ -197,7 +207,9 @@ Status add_section(const std::string& heading, const SectionKeys& keys, const Co
 bool matches_update(const kv::KeyspaceSettings& settings,
                     const kv::Keyspaces::SettingsUpdate& requested) {
   return requested.keys_max.value_or(settings.keys_max) == settings.keys_max &&
-         requested.bytes_max.value_or(settings.bytes_max) == settings.bytes_max;
+         requested.bytes_max.value_or(settings.bytes_max) == settings.bytes_max &&
+         requested.is_volatile.value_or(settings.is_volatile) == settings.is_volatile &&
+         requested.has_local_reads.value_or(settings.has_local_reads) == settings.has_local_reads;
 }
 
 }  // namespace
@@ -314,7 +326,7 @@ void Provisioner::store_settings(const ProvisioningSpec::Keyspace& declared) {
           const std::string_view words[] = {"_set", name, value};
           redis::append_command(words, commands);
         }
-        const std::vector<GroupId> groups = deps_.kv.groups_of(id, {});
+        const std::vector<GroupId> groups = deps_.kv.raft_groups_of(id);
         const auto fan_out = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
         const auto on_answer = [this, fan_out](const Result<kv::RedisBatchResult>& result,
                                                const state::AnswerOrigin&) {

@@ -57,13 +57,18 @@ void collect_long_work(const node::Counters& node, Metrics& metrics) {
               node.commands_resent);
 }
 
-// Returns the state machines of a service in the groups that this node leads.
+// Returns the state machines of a service in the groups that this node leads, and in their
+// volatile groups.
 std::vector<state::LocalReadView> led_machines(node::Node& node, state::ServiceId service) {
   std::vector<state::LocalReadView> machines;
   for (const GroupId id : node.group_ids()) {
     const state::LocalReadView view = node.peek(id, service);
     if (view.machine != nullptr && std::as_const(node).group(id)->is_leader()) {
       machines.push_back(view);
+    }
+    if (const state::LocalReadView other = node.peek(state::volatile_group_of(id), service);
+        !id.none() && other.machine != nullptr) {
+      machines.push_back(other);
     }
   }
   return machines;

@@ -28,8 +28,8 @@ constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
 constexpr size_t kDigestBlockBytes = 256;
 
 // Sums the hashes of the record's blocks that contain the offsets from `first` to `last`.
-uint64_t digest_of_blocks(uint64_t key_hash, std::string_view record, size_t first = 0,
-                          size_t last = SIZE_MAX) {
+uint64_t hash_blocks(uint64_t key_hash, std::string_view record, size_t first = 0,
+                     size_t last = SIZE_MAX) {
   constexpr uint64_t kSeedStep = 0x9e3779b97f4a7c15;
   const size_t last_block = std::min(last, record.size()) / kDigestBlockBytes;
   uint64_t sum = 0;
@@ -115,7 +115,7 @@ class Table::TableSnapshotSource final : public SnapshotSource {
     writer.raw(key);
     writer.raw(record);
     ++written_;
-    digest_ += digest_of(key, record);
+    digest_ += hash_blocks(hash64(key), record);
   }
 
   void finish(std::string& out) {
@@ -151,8 +151,18 @@ Table::Table(std::optional<char> unhashed_prefix)
 
 Table::~Table() { ASSERT(snapshot_ == nullptr, "a snapshot source outlives its table"); }
 
-uint64_t Table::digest_of(std::string_view key, std::string_view record) {
+uint64_t Table::digest_of_blocks(uint64_t key_hash, std::string_view record, size_t first,
+                                 size_t last) const {
+  return has_digest_ ? hash_blocks(key_hash, record, first, last) : 0;
+}
+
+uint64_t Table::digest_of(std::string_view key, std::string_view record) const {
   return digest_of_blocks(hash64(key), record);
+}
+
+void Table::disable_digest() {
+  ASSERT(size() == 0);
+  has_digest_ = false;
 }
 
 uint64_t Table::digest() const {

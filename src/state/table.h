@@ -233,6 +233,9 @@ class Table {
   // the old records that a snapshot needs.
   [[nodiscard]] size_t used_bytes() const;
   [[nodiscard]] uint64_t digest() const;
+  // Saves the hashing of every record in a table that has no replicas. digest() is then always 0,
+  // and the table must not be frozen. REQUIRES: the table is empty.
+  void disable_digest();
   // Counts lookups and cursor steps, so that tests can detect a command that does too much work
   // (kCommandWorkMax). The count is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }
@@ -300,7 +303,9 @@ class Table {
     RestoreObserver* observer = nullptr;
   };
 
-  static uint64_t digest_of(std::string_view key, std::string_view record);
+  [[nodiscard]] uint64_t digest_of(std::string_view key, std::string_view record) const;
+  [[nodiscard]] uint64_t digest_of_blocks(uint64_t key_hash, std::string_view record,
+                                          size_t first = 0, size_t last = SIZE_MAX) const;
   [[nodiscard]] bool is_hashed(std::string_view key) const {
     return key.empty() || key.front() != unhashed_prefix_;
   }
@@ -332,7 +337,8 @@ class Table {
   HashIndex hash_;
   OrderedIndex order_;
   uint64_t bytes_ = 0;
-  uint64_t digest_ = 0;              // without the open record
+  uint64_t digest_ = 0;  // without the open record
+  bool has_digest_ = true;
   uint64_t hashed_version_ = 1;      // grows whenever an entry of the hash index changes or moves
   Ref open_ = Slab::kNone;           // the entry whose current record is open_record_
   Ref last_buffered_ = Slab::kNone;  // only a hint: the entry may have been freed

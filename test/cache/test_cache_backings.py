@@ -247,18 +247,17 @@ def test_a_graceful_stop_flushes_dirty_values(tmp_path):
         assert len(cache.get_many([f"k{number}" for number in range(100)])) == 100
 
 
-def test_a_leadership_transfer_flushes_dirty_values(shared):
-    cache = region(shared, "moved", write_back="60s")
+def test_a_leadership_transfer_flushes_dirty_values(steady):
+    cache = region(steady.wait_settled(), "moved", write_back="60s")
     values = {b"k%d" % number: b"%d" % number for number in range(2_000)}
     cache.put_many(values)
     for group in range(1, GROUPS + 1):
-        leader = shared.leader(group)
-        target = next(node for node in shared.nodes.values() if node is not leader)
+        leader = steady.leader(group)
+        target = next(node for node in steady.nodes.values() if node is not leader)
         answer = leader.client(30).post("/cluster/transfer", {"group": group, "to": target.number})
         assert answer.ok, answer
-        wait_until(lambda: shared.leader(group) is not leader)
+        wait_until(lambda: steady.leader(group) is not leader)
     assert cache.get_many(values) == values
-    shared.wait_settled()  # leaders move back to their preferred nodes
 
 
 def test_wrong_settings_are_refused(shared):

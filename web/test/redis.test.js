@@ -128,3 +128,12 @@ test('keys are filtered by the patterns of Redis and by type, also beyond the fi
   await listed('user:22:cart')
   assert.equal(await page.getByRole('button', { name: 'Delete all…' }).count(), 0, 'it would also delete the keys that the filter hides')
 })
+
+test('the view of keys says that a keyspace is volatile', async () => {
+  await node.ask('/v1/keyspaces', { json: { name: 'pages', volatile: true } })
+  redis('KV.USE pages', 'SET home html')
+  await page.goto(`${node.url}/ui/keys`)
+  await page.getByLabel('Keyspace').selectOption({ label: 'pages (volatile)' })
+  await page.getByText('It is volatile: a failover or a restart deletes its keys.').waitFor()
+  await page.getByText('home', { exact: true }).waitFor()
+})

@@ -120,6 +120,11 @@ struct KeyspaceOptions {
   std::optional<uint64_t> bytes_max = {};  // total size of keys and values; 0: no quota
   // Values of at least this many bytes are compressed. 0: never compress.
   std::optional<uint64_t> compress_above = {};
+  // If true, get() uses this node's coherent cache. Writes then wait for the copies.
+  std::optional<bool> local_reads = {};
+  // If true, the keys are only in the memory of their leader, and a failover or a restart deletes
+  // them. This cannot be changed later.
+  std::optional<bool> is_volatile = {};
 };
 
 struct KeyspaceInfo {
@@ -128,6 +133,8 @@ struct KeyspaceInfo {
   uint64_t keys_max = 0;
   uint64_t bytes_max = 0;
   uint64_t compress_above = 0;
+  bool local_reads = false;
+  bool is_volatile = false;
 };
 
 // ---- changes -----------------------------------------------------------------------------------

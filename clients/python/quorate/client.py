@@ -196,12 +196,12 @@ class Client(Connected):
 
     # ---- keyspaces and listings ------------------------------------------------------------------
 
-    def create_keyspace(self, name: str, *, partitions: int = 1,
+    def create_keyspace(self, name: str, *, partitions: int = 1, volatile: bool = False,
                         **quota: Unpack[Quota]) -> Dict[str, Any]:
         """Creates a keyspace and returns its settings; raises AlreadyExists if the name is taken.
-        Use it with Client(keyspace=name). The options are `keys_max`, `bytes_max` and
-        `compress_above`."""
-        return self._ask(listings.create_keyspace(name, partitions, quota))
+        Use it with Client(keyspace=name). The options are `keys_max`, `bytes_max`,
+        `compress_above` and `local_reads`. A `volatile` keyspace loses its keys in a failover."""
+        return self._ask(listings.create_keyspace(name, partitions, volatile, quota))
 
     def configure_keyspace(self, name: str, **quota: Unpack[Quota]) -> Dict[str, Any]:
         """Changes the settings that are given, and returns all. None removes a limit."""

@@ -21,6 +21,7 @@ class Quota(TypedDict, total=False):
     keys_max: Optional[int]
     bytes_max: Optional[int]
     compress_above: Optional[int]  # values of at least this size are compressed
+    local_reads: bool  # every node serves repeated reads from its coherent cache
 
 
 def keyspaces() -> Pages[Row]:
@@ -40,9 +41,10 @@ def jobs(prefix: Text) -> Call[List[Row]]:
                 parse=lambda answer: list(answer.json()["jobs"]))
 
 
-def create_keyspace(name: str, partitions: int, quota: Quota) -> Call[Row]:
+def create_keyspace(name: str, partitions: int, volatile: bool, quota: Quota) -> Call[Row]:
     only(quota, Quota.__optional_keys__)
-    return _write("POST", "/v1/keyspaces", {"name": name, "partitions": partitions, **quota})
+    body = {"name": name, "partitions": partitions, **quota}
+    return _write("POST", "/v1/keyspaces", {**body, "volatile": True} if volatile else body)
 
 
 def configure_keyspace(name: str, quota: Quota) -> Call[Row]:

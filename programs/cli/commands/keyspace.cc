@@ -51,6 +51,12 @@ std::string describe_keyspace(const json::object& keyspace) {
       get_bytes(keyspace, "name") + ": " + get_bytes(keyspace, "state") + ", " +
       (partitions == 0 ? "partitions: set by cluster.partitions"
                        : std::to_string(partitions) + " partition" + (partitions == 1 ? "" : "s"));
+  if (get_flag(keyspace, "volatile")) {
+    text += ", volatile";
+  }
+  if (get_flag(keyspace, "local_reads")) {
+    text += ", local reads";
+  }
   text += "; keys: " + quota_text(keyspace, "keys_max");
   text += "; bytes: " + quota_text(keyspace, "bytes_max");
   const uint64_t compress_above = get_number(keyspace, "compress_above");
@@ -89,6 +95,12 @@ Status put_settings_update(const Arguments& arguments, json::object& body) {
     RETURN_IF_ERROR(number);
     body[name] = *number;
   }
+  if (const auto text = arguments.value("--local-reads")) {
+    if (*text != "on" && *text != "off") {
+      return Status(Code::kInvalidArgument, "--local-reads must be on or off");
+    }
+    body["local_reads"] = *text == "on";
+  }
   return Status::success();
 }
 
@@ -105,6 +117,9 @@ ExitCode create(CommandContext& context) {
     }
     body["partitions"] = *partitions;
   }
+  if (arguments.has("--volatile")) {
+    body["volatile"] = true;
+  }
   return print_response(context, post(context, "/v1/keyspaces", body), describe_keyspace);
 }
 
@@ -112,8 +127,9 @@ ExitCode update_keyspace(CommandContext& context) {
   json::object body;
   const Status status = put_settings_update(context.arguments(), body);
   if (!status.ok() || body.empty()) {
-    return context.usage_error(status.ok() ? "give --keys-max, --bytes-max or --compress-above"
-                                           : status.message());
+    return context.usage_error(
+        status.ok() ? "give --keys-max, --bytes-max, --compress-above or --local-reads"
+                    : status.message());
   }
   return print_response(context,
                         context.write({.method = "PUT",
@@ -136,15 +152,17 @@ ExitCode drop(CommandContext& context) {
 }
 
 ExitCode list_keyspaces(CommandContext& context) {
-  std::vector<std::vector<std::string>> rows = {
-      {"NAME", "STATE", "PARTITIONS", "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
+  std::vector<std::vector<std::string>> rows = {{"NAME", "STATE", "STORAGE", "READS", "PARTITIONS",
+                                                 "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
   const Status status = for_each_keyspace(context, [&](const json::object& keyspace) {
     if (context.json()) {
       context.print(json::serialize(keyspace) + "\n");
       return;
     }
     std::vector<std::string>& row = rows.emplace_back();
-    row = {get_bytes(keyspace, "name"), get_bytes(keyspace, "state")};
+    row = {get_bytes(keyspace, "name"), get_bytes(keyspace, "state"),
+           get_flag(keyspace, "volatile") ? "volatile" : "durable",
+           get_flag(keyspace, "local_reads") ? "local" : "leader"};
     for (const char* const name : {"partitions", "keys_max", "bytes_max", "compress_above"}) {
       const uint64_t number = get_number(keyspace, name);
       row.push_back(number == 0 ? "-" : std::to_string(number));
@@ -153,7 +171,7 @@ ExitCode list_keyspaces(CommandContext& context) {
   if (!status.ok()) {
     return context.fail(status);
   }
-  context.print(context.json() ? "" : table(rows, 2));
+  context.print(context.json() ? "" : table(rows, 4));
   return ExitCode::kDone;
 }
 
@@ -163,12 +181,16 @@ constexpr FlagSpec kBytesMax = {"--bytes-max", "N",
 constexpr FlagSpec kCompressAbove = {
     "--compress-above", "BYTES",
     "compress values of at least this size, or 'none' (default: none)"};
+constexpr FlagSpec kLocalReads = {"--local-reads", "on|off",
+                                  "serve repeated reads from each node's cache (default: off)"};
 constexpr FlagSpec kCreateFlags[] = {
+    {"--volatile", "", "keep the keys only in the leader's memory; a failover deletes them"},
     {"--partitions", "N", "number of Raft groups to spread the keys over (default: 1)"},
     kKeysMax,
     kBytesMax,
-    kCompressAbove};
-constexpr FlagSpec kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove};
+    kCompressAbove,
+    kLocalReads};
+constexpr FlagSpec kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove, kLocalReads};
 
 const Command kKeyspaceCommands[] = {
     {"create", "NAME", "Create a keyspace.",
@@ -176,6 +198,7 @@ const Command kKeyspaceCommands[] = {
      "nodes share the load. Examples:\n"
      "  quorate keyspace create orders --keys-max 1000000\n"
      "  quorate keyspace create sessions --partitions 12\n"
+     "  quorate keyspace create pages --volatile --bytes-max 268435456\n"
      "  quorate kv put 17 '{...}' --keyspace orders",
      kCreateFlags, 1, 1, create},
     {"list",
@@ -194,11 +217,12 @@ const Command kKeyspaceCommands[] = {
      1,
      1,
      status},
-    {"change", "NAME", "Change the quotas or the compression threshold.",
+    {"change", "NAME", "Change the quotas, the compression threshold or local reads.",
      "Lowering a quota deletes nothing. Writes are rejected until there is room. Examples:\n"
      "  quorate keyspace change orders --bytes-max 1073741824\n"
      "  quorate keyspace change orders --keys-max none\n"
-     "  quorate keyspace change orders --compress-above 4096",
+     "  quorate keyspace change orders --compress-above 4096\n"
+     "  quorate keyspace change orders --local-reads on",
      kChangeFlags, 1, 1, update_keyspace},
     {"drop",
      "NAME",

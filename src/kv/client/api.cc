@@ -317,6 +317,9 @@ bool Api::reduces_size(GroupId group, Validated<Put> command) {
 // routed (state/routing.h). Returns true if this node's replica of `group` has the same version.
 // REQUIRES: that replica may serve reads.
 bool Api::is_routing_current(GroupId group, const RoutingHeader& routing) {
+  if (state::is_volatile(group)) {
+    return routing.epoch == 0;  // its values never move
+  }
   const AnyMachine* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
   return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
@@ -500,6 +503,9 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
 
 void Api::create_index(const CreateIndex& command, const WriteOptions& options,
                        DoneOf<CreateIndex> done) {
+  if (is_volatile(command.keyspace)) {
+    return done(volatile_keyspace_error("indexes"), {});
+  }
   if (command.unique && groups_of(command.keyspace, {}).size() > 1) {
     done(Status(Code::kInvalidArgument, "a unique index requires a keyspace with one partition"),
          {});
@@ -580,6 +586,9 @@ void Api::stats_of(GroupId group, const Stats& query, const ReadOptions& options
 
 void Api::changes(GroupId group, const Changes& query, const ReadOptions& options,
                   DoneOf<Changes> done) {
+  if (state::is_volatile(group)) {
+    return done(volatile_keyspace_error("watches"), {});
+  }
   query_group(group, query, options, std::move(done));
 }
 
@@ -604,6 +613,25 @@ void Api::set_partitions(KeyspaceId keyspace, const std::vector<GroupId>& partit
       home_group_ = partitions.size() == 1 ? partitions.front() : GroupId();
     }
   }
+}
+
+void Api::set_local_reads(KeyspaceId keyspace, bool has_local_reads) {
+  if (has_local_reads) {
+    local_reads_.insert(keyspace);
+  } else {
+    local_reads_.erase(keyspace);
+  }
+}
+
+std::vector<GroupId> Api::raft_groups_of(KeyspaceId keyspace) const {
+  std::vector<GroupId> groups = groups_of(keyspace, {});
+  std::ranges::transform(groups, groups.begin(), state::raft_group_of);
+  return groups;
+}
+
+Status volatile_keyspace_error(std::string_view feature) {
+  return Status(Code::kInvalidArgument,
+                "a volatile keyspace does not support " + std::string(feature));
 }
 
 const std::vector<GroupId>* Api::find_partitions(KeyspaceId keyspace) const {

@@ -34,6 +34,7 @@
 #include "state/proposer.h"
 #include "state/routing.h"
 #include "state/slots.h"
+#include "state/volatile_group.h"
 #include "verb/call.h"
 
 namespace quorate::kv {
@@ -80,6 +81,9 @@ template <class T>
   }
   return *refusal;
 }
+
+// Returns the error for a feature that a volatile keyspace lacks, such as "indexes".
+[[nodiscard]] Status volatile_keyspace_error(std::string_view feature);
 
 class Api {
  public:
@@ -214,6 +218,19 @@ class Api {
   // Tells the Api which group stores each partition of a keyspace. With an empty list, the keys are
   // spread over all groups by hash slot. Call it before any other call that names the keyspace.
   void set_partitions(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
+  // Says whether get() reads the keyspace through this node's coherent cache. That needs
+  // set_caching_proposer(), whose argument must outlive the Api.
+  void set_local_reads(KeyspaceId keyspace, bool has_local_reads);
+  void set_caching_proposer(Proposer& proposer) { caching_proposer_ = &proposer; }
+  [[nodiscard]] bool has_local_reads(KeyspaceId keyspace) const {
+    return caching_proposer_ != nullptr && local_reads_.contains(parent_keyspace(keyspace));
+  }
+  [[nodiscard]] bool is_volatile(KeyspaceId keyspace) const {
+    return state::is_volatile(group_of_slot(keyspace, 0));
+  }
+  // Returns the groups that store the keyspace's settings. Unlike those of groups_of(), they are
+  // never volatile.
+  [[nodiscard]] std::vector<GroupId> raft_groups_of(KeyspaceId keyspace) const;
   // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, AcknowledgePops,
   // DropSubscriptions, SweepDeleted or SetEvictionTarget) to one group, without checking rights.
   void send_control(GroupId group, const Command& command, const WriteOptions& options,
@@ -325,7 +342,9 @@ class Api {
     begin_routed(options.routing, body);
     const size_t routing_bytes = body.size();
     if (!options.fence.none()) {
-      if (Status status = begin<V>(options, body); !status.ok()) {
+      Status status =
+          state::is_volatile(group) ? volatile_keyspace_error("fences") : begin<V>(options, body);
+      if (!status.ok()) {
         return done(Result<typename V::Answer>(std::move(status)), AnswerOrigin{});
       }
     }
@@ -417,12 +436,16 @@ class Api {
     using T = typename Verb::Answer;
     std::string body;
     begin_routed(options.routing, body);
+    Proposer* proposer = &proposer_;
     if constexpr (std::is_same_v<Verb, Get>) {
       encode(*query, body);
+      if (query->with_value && has_local_reads(query->keyspace)) {
+        proposer = caching_proposer_;
+      }
     } else {
       encode(Query(*query), body);
     }
-    proposer_.query({.group = group,
+    proposer->query({.group = group,
                      .service = ServiceId::kKv,
                      .mode = options.mode,
                      .body = body,
@@ -462,6 +485,8 @@ class Api {
   std::set<std::vector<GroupId>> layouts_;
   // The only group of the default keyspace, or zero if that keyspace has several partitions.
   GroupId home_group_;
+  Proposer* caching_proposer_ = nullptr;
+  std::set<KeyspaceId> local_reads_;
   std::string scratch_;  // encoding buffer, reused to avoid allocations
 };
 

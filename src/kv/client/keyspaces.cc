@@ -12,7 +12,11 @@
 namespace quorate::kv {
 namespace {
 
-constexpr uint8_t kSettingsVersion = 2;  // version 1 lacks compress_above
+// Version 1 lacks compress_above. Version 3 adds the flags, and is used only if one is set.
+constexpr uint8_t kVersionWithoutFlags = 2;
+constexpr uint8_t kSettingsVersion = 3;
+constexpr uint8_t kVolatileFlag = 1;
+constexpr uint8_t kLocalReadsFlag = 2;
 
 Status not_found_error(const std::string& name) {
   return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
@@ -59,6 +63,10 @@ Result<Keyspace> from_catalog_object(const meta::CatalogObject& object) {
     keyspace.id = KeyspaceId(static_cast<uint32_t>(object.id));
     keyspace.partitions = object.partitions;
   }
+  if (settings->is_volatile) {
+    std::ranges::transform(keyspace.partitions, keyspace.partitions.begin(),
+                           state::volatile_group_of);
+  }
   return keyspace;
 }
 
@@ -81,6 +89,15 @@ void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& 
   settings.keys_max = requested.keys_max.value_or(settings.keys_max);
   settings.bytes_max = requested.bytes_max.value_or(settings.bytes_max);
   settings.compress_above = requested.compress_above.value_or(settings.compress_above);
+  settings.has_local_reads = requested.has_local_reads.value_or(settings.has_local_reads);
+  settings.is_volatile = requested.is_volatile.value_or(settings.is_volatile);
+}
+
+Status cannot_convert_error(const Keyspace& keyspace) {
+  return Status(Code::kPreconditionFailed,
+                "the keyspace '" + keyspace.name + "' is " +
+                    (keyspace.settings.is_volatile ? "volatile" : "durable") +
+                    ", and that cannot be changed; create another keyspace");
 }
 
 meta::ChangeObject make_change_object(const Keyspace& keyspace) {
@@ -131,12 +148,17 @@ std::string parent_name(std::string_view name) {
 std::string encode(const KeyspaceSettings& settings) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(kSettingsVersion);
+  const auto flags = static_cast<uint8_t>((settings.is_volatile ? kVolatileFlag : 0) |
+                                          (settings.has_local_reads ? kLocalReadsFlag : 0));
+  writer.u8(flags == 0 ? kVersionWithoutFlags : kSettingsVersion);
   writer.u8(static_cast<uint8_t>(settings.stage));
   writer.varint(settings.revision);
   writer.varint(settings.keys_max);
   writer.varint(settings.bytes_max);
   writer.varint(settings.compress_above);
+  if (flags != 0) {
+    writer.u8(flags);
+  }
   return bytes;
 }
 
@@ -149,10 +171,14 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
   settings.revision = reader.varint();
   settings.keys_max = reader.varint();
   settings.bytes_max = reader.varint();
-  if (version == kSettingsVersion) {
+  if (version >= kVersionWithoutFlags) {
     settings.compress_above = reader.varint();
   }
+  const uint8_t flags = version >= kSettingsVersion ? reader.u8() : 0;
+  settings.is_volatile = (flags & kVolatileFlag) != 0;
+  settings.has_local_reads = (flags & kLocalReadsFlag) != 0;
   if (!reader.done() || version == 0 || version > kSettingsVersion ||
+      flags > (kVolatileFlag | kLocalReadsFlag) ||
       stage > static_cast<uint8_t>(KeyspaceSettings::LifecycleStage::kDropping)) {
     return Status(Code::kCorrupted, "cannot decode the settings of a keyspace");
   }
@@ -189,8 +215,22 @@ std::optional<KeyspaceId> Keyspaces::resolve_locally(const std::string& name) {
   if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kReady) {
     return std::nullopt;
   }
-  api_.set_partitions(local->id, local->partitions);
+  register_keyspace(*local);
   return keyspace_of(local->id, db);
+}
+
+void Keyspaces::refresh_default() {
+  if (const std::optional<Keyspace> local = find_locally(std::string(kDefaultKeyspace))) {
+    register_keyspace(*local);
+  }
+}
+
+void Keyspaces::register_keyspace(const Keyspace& keyspace) {
+  api_.set_partitions(keyspace.id, keyspace.partitions);
+  api_.set_local_reads(keyspace.id, keyspace.settings.has_local_reads);
+  if (keyspace.settings.has_local_reads && local_reads_observer_) {
+    local_reads_observer_(keyspace.name);
+  }
 }
 
 void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
@@ -222,7 +262,7 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
 void Keyspaces::finish_resolve(const Keyspace& found, const Shared& done) {
   switch (found.settings.stage) {
     case KeyspaceSettings::LifecycleStage::kReady:
-      api_.set_partitions(found.id, found.partitions);
+      register_keyspace(found);
       (*done)({}, found);
       return;
     case KeyspaceSettings::LifecycleStage::kPropagating: apply_settings(found, done); return;
@@ -300,6 +340,18 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage
 
 // ---- create, change ----------------------------------------------------------------------------
 
+// An older release could not decode the settings.
+Status Keyspaces::check_level(const SettingsUpdate& requested) const {
+  const bool is_volatile = requested.is_volatile.value_or(false);
+  if ((is_volatile || requested.has_local_reads.value_or(false)) &&
+      proposer_.active_level() < state::kVolatileLevel) {
+    return Status(Code::kPreconditionFailed,
+                  state::not_finalized_error(is_volatile ? "'volatile'" : "'local_reads'",
+                                             state::kVolatileLevel));
+  }
+  return Status::success();
+}
+
 void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done) {
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   Status error = parse_database_name(create_request.name) != 0 ? is_database(create_request.name)
@@ -312,6 +364,9 @@ void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done)
     error = Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
                                                std::to_string(proposer_.groups()) +
                                                " partitions, at most one per Raft group");
+  }
+  if (error.ok()) {
+    error = check_level(create_request.requested);
   }
   if (!error.ok()) {
     (*shared)(error, {});
@@ -362,6 +417,9 @@ void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
   if (parse_database_name(name) != 0) {
     return done(is_database(name), {});
   }
+  if (const Status status = check_level(requested); !status.ok()) {
+    return done(status, {});
+  }
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   find(name, [this, requested, shared](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
@@ -376,6 +434,9 @@ void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
     settings.stage = KeyspaceSettings::LifecycleStage::kPropagating;
     ++settings.revision;
     apply_update(requested, settings);
+    if (settings.is_volatile != found.settings.is_volatile) {
+      return (*shared)(cannot_convert_error(found), {});
+    }
     store_settings(found, settings,
                    [this, shared](const Status& write_status, const Keyspace& changed) {
                      if (write_status.ok()) {
@@ -408,12 +469,13 @@ void Keyspaces::store_settings(const Keyspace& keyspace, const KeyspaceSettings&
 }
 
 void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
-  api_.set_partitions(keyspace.id, keyspace.partitions);
+  register_keyspace(keyspace);
   const size_t groups = api_.groups_of(keyspace.id, {}).size();
   const SetKeyspace command{.keyspace = keyspace.id,
                             .revision = keyspace.settings.revision,
                             .keys_max = quota_per_group(keyspace.settings.keys_max, groups),
-                            .bytes_max = quota_per_group(keyspace.settings.bytes_max, groups)};
+                            .bytes_max = quota_per_group(keyspace.settings.bytes_max, groups),
+                            .is_volatile = keyspace.settings.is_volatile};
   const SetCompression compression{.keyspace = keyspace.id,
                                    .revision = keyspace.settings.revision,
                                    .above = keyspace.settings.compress_above};
@@ -500,6 +562,7 @@ void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
 
 void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
   api_.set_partitions(keyspace.id, keyspace.partitions);
+  api_.set_local_reads(keyspace.id, false);
   broadcast(
       keyspace, DropKeyspace{keyspace.id}, [this, keyspace, done](const Status& broadcast_status) {
         if (!broadcast_status.ok()) {
@@ -523,7 +586,7 @@ void Keyspaces::broadcast(const Keyspace& keyspace, const Command& command,
     Status failure;
     UniqueFunction<void(const Status&)> done;
   };
-  const std::vector<GroupId> groups = api_.groups_of(keyspace.id, {});
+  const std::vector<GroupId> groups = api_.raft_groups_of(keyspace.id);
   const auto fan_out = std::make_shared<FanOut>();
   fan_out->groups_left = groups.size();
   fan_out->done = std::move(done);

@@ -57,6 +57,12 @@ struct KeyspaceSettings {
   uint64_t bytes_max = 0;
   // Values of at least this size are compressed. 0 turns compression off.
   uint64_t compress_above = limits::kKvCompressAboveDefault;
+  // The keys are only in the memory of their leaders. This never changes, so a node cannot route a
+  // request by an outdated value.
+  bool is_volatile = false;
+  // Plain reads use the coherent cache. Nodes need not agree on this, because every write
+  // invalidates the copies that exist.
+  bool has_local_reads = false;
   bool operator==(const KeyspaceSettings&) const = default;
 };
 
@@ -64,7 +70,8 @@ struct Keyspace {
   std::string name;
   KeyspaceId id = {};
   uint64_t object = 0;  // id in the catalogue; 0 if not catalogued
-  // The group of each partition. If empty, the keys are spread over all groups by hash slot.
+  // The group of each partition. If empty, the keys are spread over all groups by hash slot. The
+  // groups of a volatile keyspace are volatile (state/volatile_group.h).
   std::vector<GroupId> partitions = {};
   KeyspaceSettings settings = {};
   Stamp created_at = {};
@@ -83,6 +90,8 @@ class Keyspaces {
     std::optional<uint64_t> keys_max = {};
     std::optional<uint64_t> bytes_max = {};
     std::optional<uint64_t> compress_above = {};
+    std::optional<bool> has_local_reads = {};
+    std::optional<bool> is_volatile = {};  // update() accepts only the current value
   };
   struct CreateRequest {
     std::string name;
@@ -105,6 +114,15 @@ class Keyspaces {
   void resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal = false);
   // Like resolve(), but returns nothing if the local copy of the catalogue is not enough.
   [[nodiscard]] std::optional<KeyspaceId> resolve_locally(const std::string& name);
+  // REQUIRES: the keyspace has been resolved.
+  [[nodiscard]] bool is_volatile(KeyspaceId keyspace) const { return api_.is_volatile(keyspace); }
+  // Tells the Api the settings of the default keyspace, for which resolve() does not look. Should
+  // be called several times a second.
+  void refresh_default();
+  // Sets a function that is called with the name of each resolved keyspace that has local reads.
+  void set_local_reads_observer(UniqueFunction<void(const std::string&)> observer) {
+    local_reads_observer_ = std::move(observer);
+  }
   // Reads the current state of the keyspace from the catalogue.
   void find(const std::string& name, Done<Keyspace> done);
   // Lists the keyspaces in the order of their names. The list includes the default keyspace, but
@@ -120,6 +138,8 @@ class Keyspaces {
 
   [[nodiscard]] std::optional<Keyspace> find_locally(const std::string& name) const;
   void find_in_catalog(const std::string& name, Done<Keyspace> done, bool is_internal = false);
+  void register_keyspace(const Keyspace& keyspace);
+  [[nodiscard]] Status check_level(const SettingsUpdate& requested) const;
   void finish_resolve(const Keyspace& found, const Shared& done);
   void apply_settings(const Keyspace& keyspace, const Shared& done);
   void finish_applying_settings(const Keyspace& keyspace, const Shared& done);
@@ -134,6 +154,7 @@ class Keyspaces {
   Api& api_;
   Proposer& proposer_;
   meta::Api meta_;
+  UniqueFunction<void(const std::string&)> local_reads_observer_;
 };
 
 }  // namespace quorate::kv

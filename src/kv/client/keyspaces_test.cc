@@ -15,10 +15,22 @@ namespace {
 using LifecycleStage = KeyspaceSettings::LifecycleStage;
 
 TEST(keyspace_settings, a_later_version_is_refused) {
-  std::string bytes = encode(KeyspaceSettings());
+  std::string bytes = encode(KeyspaceSettings{.is_volatile = true});
   EXPECT_TRUE(decode_settings(bytes).ok());
   ++bytes.front();
   EXPECT_FALSE(decode_settings(bytes).ok());
+}
+
+TEST(keyspace_settings, only_settings_with_a_flag_need_version_3) {
+  EXPECT_EQ(encode(KeyspaceSettings()).front(), 2);
+  for (const KeyspaceSettings& settings :
+       {KeyspaceSettings{.is_volatile = true}, KeyspaceSettings{.has_local_reads = true}}) {
+    std::string bytes = encode(settings);
+    EXPECT_EQ(bytes.front(), 3);
+    EXPECT_EQ(*decode_settings(bytes), settings);
+    bytes.back() = 4;
+    EXPECT_FALSE(decode_settings(bytes).ok()) << "an unknown flag";
+  }
 }
 
 class KeyspacesTest : public ::testing::TestWithParam<bool> {
@@ -72,6 +84,16 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
   Keyspace last;
   std::set<GroupId> groups;
 };
+
+TEST_P(KeyspacesTest, volatile_keyspaces_and_local_reads_need_a_finalized_upgrade) {
+  cluster.level = state::kVolatileLevel - 1;
+  EXPECT_EQ(create("pages", 1, {.is_volatile = true}).code(), Code::kPreconditionFailed);
+  EXPECT_EQ(create("flags", 1, {.has_local_reads = true}).code(), Code::kPreconditionFailed);
+  keyspaces.update("default", {.has_local_reads = true}, note());
+  EXPECT_EQ(last_status.code(), Code::kPreconditionFailed);
+  EXPECT_TRUE(create("orders", 1, {.has_local_reads = false, .is_volatile = false}).ok());
+  EXPECT_EQ(names(), "default orders ");
+}
 
 TEST_P(KeyspacesTest, each_partition_of_a_keyspace_is_in_a_different_group) {
   ASSERT_TRUE(create("one").ok()) << last_status.to_string();

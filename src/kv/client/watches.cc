@@ -168,6 +168,9 @@ Result<Watches::WatchSpec> Watches::admit(const Caller* caller, KeyspaceId keysp
   const Changes changes{.keyspace = keyspace, .prefix = prefix};
   RETURN_IF_ERROR(verb::check(changes));
   RETURN_IF_ERROR(kv::permit(caller, changes));
+  if (api_.is_volatile(keyspace)) {
+    return volatile_keyspace_error("watches");
+  }
   RETURN_IF_ERROR(loop_.admit());
   WatchSpec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
   if (cursor.has_value()) {

@@ -7,6 +7,7 @@
 
 #include "kv/client/keyspaces.h"
 #include "kv/machine/state.h"
+#include "kv/machine/volatile_rules.h"
 #include "meta/state.h"
 #include "redis/lua/lua.h"
 #include "verb/service_info.h"
@@ -63,11 +64,18 @@ void report_keyspaces(const LeaderMachines& led, Metrics& metrics) {
   }
 }
 
+kv::State::Options machine_options(LargeReplyStore* large_replies) {
+  return {.make_interpreter = redis::make_lua, .large_replies = large_replies};
+}
+
 }  // namespace
 
 std::unique_ptr<AnyMachine> make_machine(LargeReplyStore* large_replies) {
-  return make_machine_adapter<kv::State>(
-      kv::State::Options{.make_interpreter = redis::make_lua, .large_replies = large_replies});
+  return make_machine_adapter<kv::State>(machine_options(large_replies));
+}
+
+state::VolatileRules make_volatile_rules(LargeReplyStore* large_replies) {
+  return volatile_rules(machine_options(large_replies));
 }
 
 ServiceInfo describe_kv() {

@@ -3,6 +3,7 @@
 // services.
 #pragma once
 
+#include "state/volatile_group.h"
 #include "verb/service_info.h"
 
 namespace quorate::kv {
@@ -12,5 +13,6 @@ class LargeReplyStore;
 [[nodiscard]] ServiceInfo describe_kv();
 // Creates a state machine that can run scripts. `large_replies` may be null.
 [[nodiscard]] std::unique_ptr<state::AnyMachine> make_machine(LargeReplyStore* large_replies);
+[[nodiscard]] state::VolatileRules make_volatile_rules(LargeReplyStore* large_replies);
 
 }  // namespace quorate::kv

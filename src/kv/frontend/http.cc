@@ -1055,7 +1055,9 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
       RETURN_IF_ERROR(kv::Api::permit(caller, keyspace_, *command, words));
     }
     std::vector<GroupId> groups;
-    if (targets_all_groups) {
+    if (is_config) {
+      groups = api_.raft_groups_of(keyspace_);
+    } else if (targets_all_groups) {
       groups = api_.groups_of(keyspace_, {});
     } else {
       groups = std::vector{api_.group_of(keyspace_, uses.empty() ? "" : uses[0].key)};

@@ -53,6 +53,8 @@ void write_keyspace(const kv::Keyspace& keyspace, JsonWriter& json) {
   write_quota("keys_max", keyspace.settings.keys_max, json);
   write_quota("bytes_max", keyspace.settings.bytes_max, json);
   write_quota("compress_above", keyspace.settings.compress_above, json);
+  json.field("volatile", keyspace.settings.is_volatile);
+  json.field("local_reads", keyspace.settings.has_local_reads);
 }
 
 kv::Keyspaces::Done<kv::Keyspace> respond_with_keyspace(const Responder& responder) {
@@ -79,10 +81,25 @@ Status read_optional_setting(const boost::json::object& body, std::string_view n
   return Status::success();
 }
 
+Status read_optional_flag(const boost::json::object& body, std::string_view name,
+                          std::optional<bool>& setting) {
+  const boost::json::value* const value = body.if_contains({name.data(), name.size()});
+  if (value == nullptr) {
+    return Status::success();
+  }
+  if (!value->is_bool()) {
+    return Status(Code::kInvalidArgument, "'" + std::string(name) + "' must be true or false");
+  }
+  setting = value->get_bool();
+  return Status::success();
+}
+
 Status read_settings_update(const boost::json::object& body,
                             kv::Keyspaces::SettingsUpdate& requested) {
   RETURN_IF_ERROR(read_optional_setting(body, "keys_max", requested.keys_max));
   RETURN_IF_ERROR(read_optional_setting(body, "bytes_max", requested.bytes_max));
+  RETURN_IF_ERROR(read_optional_flag(body, "volatile", requested.is_volatile));
+  RETURN_IF_ERROR(read_optional_flag(body, "local_reads", requested.has_local_reads));
   return read_optional_setting(body, "compress_above", requested.compress_above);
 }
 
@@ -90,7 +107,8 @@ Status create(const KeyspaceHandlers& rows, const Request& request, const Respon
   FirstError errors;
   const kv::WriteOptions options = errors(read_write_options(request));
   const boost::json::object body =
-      errors(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above"}));
+      errors(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above",
+                                 "volatile", "local_reads"}));
   kv::Keyspaces::CreateRequest create_request;
   create_request.name = errors(text_field(body, "name")).value_or("");
   const uint64_t partitions = errors(number_field(body, "partitions")).value_or(1);
@@ -107,7 +125,7 @@ Status create(const KeyspaceHandlers& rows, const Request& request, const Respon
 
 Status update(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<boost::json::object> body =
-      read_body(request, {"keys_max", "bytes_max", "compress_above"});
+      read_body(request, {"keys_max", "bytes_max", "compress_above", "volatile", "local_reads"});
   RETURN_IF_ERROR(body);
   kv::Keyspaces::SettingsUpdate requested;
   RETURN_IF_ERROR(read_settings_update(*body, requested));
@@ -253,7 +271,7 @@ constexpr ParameterDoc kList[] = {
      "Maximum staleness for consistency=bounded, such as 100ms."}};
 constexpr std::string_view kExample =
     R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
-    R"("bytes_max":null,"compress_above":1024})";
+    R"("bytes_max":null,"compress_above":1024,"volatile":false,"local_reads":false})";
 
 constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
     {{Method::kGet, "/v1/keyspaces", "Keys and values",
@@ -266,21 +284,27 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       "ordered and a transaction can use any keys. More partitions give more throughput. A quota "
       "is divided among the groups of the keyspace. Values of at least compress_above bytes "
       "(default: null) are compressed if that saves at least one eighth of their size. Set "
-      "compress_above to null to turn compression off.",
+      "compress_above to null to turn compression off. A volatile keyspace has its keys only in "
+      "the memory of its leader, and starts empty after a failover; this cannot be changed later. "
+      "With local_reads, every node serves repeated reads of single keys from its coherent cache, "
+      "and writes wait for those copies.",
       kCreate, BodyKind::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
-      RouteAccess::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},
+      RouteAccess::kAdmin,
+      R"({"bytes_max":1073741824,"compress_above":null,"volatile":false,"local_reads":false})"},
      create},
     {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "Show a keyspace and its size.",
       kKeyspaceName, BodyKind::kNone, "",
       R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
-      R"("bytes_max":null,"compress_above":1024,"keys":12,"bytes":48000,"saved_bytes":21000})"},
+      R"("bytes_max":null,"compress_above":1024,"volatile":false,"local_reads":false,"keys":12,)"
+      R"("bytes":48000,"saved_bytes":21000})"},
      describe},
     {{Method::kPut, "/v1/keyspaces/{name}", "Keys and values",
-      "Change the quotas or the compression threshold of a keyspace. An omitted setting is "
-      "unchanged, and null removes a setting. Lowering a quota deletes nothing, and existing "
-      "values are not recompressed.",
+      "Change the quotas, the compression threshold or local_reads of a keyspace. An omitted "
+      "setting is unchanged, and null removes a setting. Lowering a quota deletes nothing, and "
+      "existing values are not recompressed. If volatile is given, it must have its current value.",
       kKeyspaceName, BodyKind::kJson, R"({"bytes_max":1073741824})", kExample, RouteAccess::kAdmin,
-      R"({"keys_max":null,"bytes_max":null,"compress_above":null})"},
+      R"({"keys_max":null,"bytes_max":null,"compress_above":null,"local_reads":false,)"
+      R"("volatile":false})"},
      update},
     {{Method::kDelete, "/v1/keyspaces/{name}", "Keys and values",
       "Drop a keyspace. Writes are rejected immediately, and the keys are deleted in the "

@@ -12,7 +12,7 @@ using KeyspacesOverHttp = KvOverHttp;
 TEST_F(KeyspacesOverHttp, a_keyspace_can_be_created_used_changed_and_dropped) {
   EXPECT_EQ(say(Method::kPost, "/v1/keyspaces", R"({"name":"orders","keys_max":2})").body,
             R"({"name":"orders","id":1,"state":"ready","revision":1,"partitions":1,"keys_max":2,)"
-            R"("bytes_max":null,"compress_above":null})"
+            R"("bytes_max":null,"compress_above":null,"volatile":false,"local_reads":false})"
             "\n");
   for (const char* key : {"a", "b"}) {
     EXPECT_EQ(say(Method::kPut, std::string("/v1/kv/") + key + "?keyspace=orders", "1").status,

@@ -51,6 +51,10 @@ class ChangeSequencer {
     if (entry.change.is_pubsub() || entry.change.kind == Change::Kind::kDrop) {
       messages_.append(entry);
       entry.change.key = entry.change.value = {};
+    } else if (omits_values_) {
+      entry.change.value = entry.change.previous = {};
+      entry.change.had_previous = false;
+      entry.uncompressed_sizes = {};
     }
     history_.append(entry);
   }
@@ -68,6 +72,8 @@ class ChangeSequencer {
       history_.skip_to(revision_);
     }
   }
+  // Keeps values out of the history from now on. Only watches read them.
+  void omit_values() { omits_values_ = true; }
   void bump_wake_count() { ++wake_count_; }
   // The leader runs some commands, such as scripts, before replicating them (speculative
   // execution). Watchers must not see those changes, so they get revisions but are not written to
@@ -106,6 +112,7 @@ class ChangeSequencer {
   Stamp command_time_;
   uint64_t wake_count_ = 0;
   bool is_speculating_ = false;
+  bool omits_values_ = false;
   ChangeHistory history_;
   ChangeHistory messages_;
 };

@@ -17,14 +17,18 @@ constexpr uint8_t kRemovedBitmapLevel = 3;
 // A keyspace's settings are sent to each of its groups, repeatedly until all have responded. They
 // may thus arrive twice or out of order, and are ignored unless their revision is newer.
 Answer KeyspaceExecutor::run(const SetKeyspace& command, const ApplyContext&) {
-  RETURN_IF_ERROR(keyspaces_.check_not_dropped(command.keyspace));
-  KeyspaceRecord record = keyspaces_.record(command.keyspace);
+  KeyspaceRecord record;
+  if (!keyspaces_.awaits_settings(command.keyspace)) {
+    RETURN_IF_ERROR(keyspaces_.check_not_dropped(command.keyspace));
+    record = keyspaces_.record(command.keyspace);
+  }
   if (command.revision <= record.revision) {
     return AdminResult{};
   }
   record.revision = command.revision;
   record.keys_max = command.keys_max;
   record.bytes_max = command.bytes_max;
+  record.is_volatile = command.is_volatile;
   return store_settings(command.keyspace, record, command.revision);
 }
 

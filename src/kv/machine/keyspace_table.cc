@@ -211,6 +211,12 @@ void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record
   quota_count_ += size_t{defines_quota(record)} - size_t{defines_quota(state.record)};
   state.has_record = true;
   state.record = record;
+  if (record.is_volatile && record.drop_state == KeyspaceRecord::DropState::kNotDropped) {
+    volatile_.insert(keyspace);
+    ++volatile_changes_;
+  } else {
+    volatile_changes_ += volatile_.erase(keyspace);
+  }
   update_over_quota(keyspace);
 }
 
@@ -221,6 +227,7 @@ void KeyspaceTable::clear() {
   removed_.clear();
   quota_count_ = 0;
   over_quota_.clear();
+  volatile_.clear();
   total_ = {};
   fences_ = {};
   evictable_bytes_ = 0;
@@ -231,7 +238,8 @@ const KeyspaceRecord& KeyspaceTable::record(KeyspaceId keyspace) const {
   if (found != keyspaces_.end()) {
     return found->second.record;
   }
-  return is_removed(parent_keyspace(keyspace)) ? kRemovedSpace : kDefaultSpace;
+  return requires_settings_ || is_removed(parent_keyspace(keyspace)) ? kRemovedSpace
+                                                                     : kDefaultSpace;
 }
 
 bool KeyspaceTable::is_removed(KeyspaceId parent) const {

@@ -79,6 +79,9 @@ class KeyspaceTable {
   // Returns false if the record is malformed. REQUIRES: its flushed keys have been counted.
   [[nodiscard]] bool count_flush(KeyspaceId database, std::string_view record, int64_t sign);
   void clear();
+  // From now on, a keyspace without settings counts as dropped, until it gets some. A volatile
+  // machine has no tombstones of the keyspaces that were dropped before its term.
+  void require_settings() { requires_settings_ = true; }
 
   [[nodiscard]] bool is_flushed(KeyspaceId database, const Item& item) const {
     if (flushes_.empty()) {
@@ -97,6 +100,14 @@ class KeyspaceTable {
   }
   // Fails if the keyspace was dropped.
   [[nodiscard]] Status check_not_dropped(KeyspaceId keyspace) const;
+  // True if the keyspace counts as dropped only because of require_settings().
+  [[nodiscard]] bool awaits_settings(KeyspaceId parent) const {
+    return requires_settings_ && !keyspaces_.contains(parent) && !is_removed(parent);
+  }
+  // The volatile keyspaces that have not been dropped.
+  [[nodiscard]] const std::set<KeyspaceId>& volatile_keyspaces() const { return volatile_; }
+  // A counter that grows whenever the record of a volatile keyspace changes.
+  [[nodiscard]] uint64_t volatile_changes() const { return volatile_changes_; }
   // The keyspaces that were dropped, and still have records to remove.
   [[nodiscard]] std::vector<KeyspaceId> dropping_keyspaces() const;
   [[nodiscard]] bool has_any_quota() const { return quota_count_ > 0; }
@@ -157,6 +168,9 @@ class KeyspaceTable {
   std::string removed_;     // the bitmaps of removed keyspaces, one after the other
   size_t quota_count_ = 0;  // the number of keyspaces with a quota
   std::set<KeyspaceId> over_quota_;
+  std::set<KeyspaceId> volatile_;
+  uint64_t volatile_changes_ = 0;
+  bool requires_settings_ = false;
   // The sums over all keyspaces. A node polls them, so they must not need a walk.
   UsageDelta total_;
   FenceTotals fences_;

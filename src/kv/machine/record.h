@@ -440,6 +440,7 @@ struct KeyspaceRecord {
   uint64_t bytes_max = 0;
   uint64_t compress_revision = 0;                             // 0 if never configured
   uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
+  bool is_volatile = false;  // its keys are in the volatile group (volatile_rules.h)
 };
 inline constexpr std::string_view kSettingsRecordName = "quota";
 inline constexpr std::string_view kFlushRecordName = "flush";
@@ -447,13 +448,15 @@ inline constexpr std::string_view kRemovedRecordName = "removed";
 // The largest fencing token of each lock is stored in a record whose name begins with this byte.
 inline constexpr char kFenceTag = 0;
 inline constexpr uint8_t kHasCompressionSetting = 4;
+inline constexpr uint8_t kIsVolatileKeyspace = 8;
 
 [[nodiscard]] inline std::string encode_keyspace_record(const KeyspaceRecord& keyspace_record) {
   std::string bytes;
   Writer writer(bytes);
   const bool has_compression = keyspace_record.compress_revision > 0;
   writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(keyspace_record.drop_state) |
-                                 (has_compression ? kHasCompressionSetting : 0)));
+                                 (has_compression ? kHasCompressionSetting : 0) |
+                                 (keyspace_record.is_volatile ? kIsVolatileKeyspace : 0)));
   writer.varint(keyspace_record.revision);
   writer.varint(keyspace_record.keys_max);
   writer.varint(keyspace_record.bytes_max);
@@ -472,7 +475,9 @@ inline constexpr uint8_t kHasCompressionSetting = 4;
                                                 KeyspaceRecord& keyspace_record) {
   Reader reader(record);
   const uint8_t flags = reader.u8();
-  const uint8_t drop_state = flags & static_cast<uint8_t>(~kHasCompressionSetting);
+  const uint8_t drop_state =
+      flags & static_cast<uint8_t>(~(kHasCompressionSetting | kIsVolatileKeyspace));
+  keyspace_record.is_volatile = (flags & kIsVolatileKeyspace) != 0;
   keyspace_record.drop_state = static_cast<KeyspaceRecord::DropState>(drop_state);
   keyspace_record.revision = reader.varint();
   keyspace_record.keys_max = reader.varint();

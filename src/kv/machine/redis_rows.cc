@@ -133,8 +133,11 @@ bool RedisRows::update_derived_state(std::string_view key, std::string_view reco
         subscribed_nodes_.erase(listener);
       }
     }
-  } else if (is_meta_row(key, redis::MetaRowKind::kSettings) &&
-             key.substr(kMetaKindOffset + 1) == redis::kPolicySetting && record != "noeviction") {
+  } else if (is_meta_row(key, redis::MetaRowKind::kSettings)) {
+    ++setting_changes_;
+    if (key.substr(kMetaKindOffset + 1) != redis::kPolicySetting || record == "noeviction") {
+      return true;
+    }
     const KeyspaceId keyspace(
         static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
     if (sign > 0) {

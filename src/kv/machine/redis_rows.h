@@ -168,6 +168,8 @@ class RedisRows {
     return subscribed_nodes_;
   }
   [[nodiscard]] uint64_t subscriptions_of(uint64_t listener) const;
+  // A counter that grows whenever a setting of CONFIG SET changes.
+  [[nodiscard]] uint64_t setting_changes() const { return setting_changes_; }
   [[nodiscard]] const EvictionState& eviction() const { return eviction_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const {
@@ -187,6 +189,7 @@ class RedisRows {
   const ChangeSequencer& sequencer_;
   ChangeCost change_cost_;
   uint64_t garbage_count_ = 0;
+  uint64_t setting_changes_ = 0;
   std::map<uint64_t, SubscribedNode> subscribed_nodes_;
   EvictionState eviction_;
   DeadlineQueue unacked_pops_;

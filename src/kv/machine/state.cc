@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/text.h"
 #include "kv/machine/redis_executor.h"
+#include "redis/messages.h"
 
 namespace quorate::kv {
 namespace {
@@ -32,7 +33,14 @@ State::State(const Options& options)
       redis_(std::make_unique<RedisExecutor>(
           keys_, sequencer_, rows_, undo_,
           RedisExecutor::Options{options.make_interpreter, options.budget, options.large_replies})),
-      cleanup_items_(options.cleanup_items) {}
+      cleanup_items_(options.cleanup_items) {
+  if (!options.volatile_since.none()) {
+    sequencer_.reset(options.volatile_since);
+    sequencer_.omit_values();
+    table_.disable_digest();
+    keyspaces_.require_settings();
+  }
+}
 
 State::~State() = default;
 
@@ -129,6 +137,10 @@ Answer State::query(const Query& query, Stamp now) const {
 redis::Outcome State::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                            redis::ReplyWriter& reply, redis::LookupCounters& lookups) const {
   return redis_->read(batch, words, now, reply, lookups);
+}
+
+std::string_view State::redis_setting(KeyspaceId keyspace, std::string_view name) const {
+  return redis::setting_of(RedisStore(*redis_, keyspace, {}), name);
 }
 
 ExecutionMode State::effort_of(std::string_view command) {

@@ -60,6 +60,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
     redis::WorkBudget budget = {};             // must be the same on all replicas
     LargeReplyStore* large_replies = nullptr;  // if null, reads have the reply limit of writes
+    // If set, this is the machine of a volatile group (volatile_rules.h), and its first revision.
+    Revision volatile_since = {};
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);
@@ -120,6 +122,13 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // The number of keys and bytes in all keyspaces.
   [[nodiscard]] KeyspaceUsage usage() const { return keyspaces_.usage(); }
   [[nodiscard]] const FenceTotals& fences() const { return keyspaces_.fences(); }
+  [[nodiscard]] const KeyspaceTable& keyspaces() const { return keyspaces_; }
+  // Returns a setting of CONFIG SET, or an empty string if it was never set.
+  [[nodiscard]] std::string_view redis_setting(KeyspaceId keyspace, std::string_view name) const;
+  // Changes whenever a setting of a volatile keyspace may have changed.
+  [[nodiscard]] uint64_t settings_version() const {
+    return keyspaces_.volatile_changes() + rows_.setting_changes();
+  }
   // True if the keyspace was dropped and its last key is gone.
   [[nodiscard]] bool is_dropped(KeyspaceId keyspace) const { return queries_.is_dropped(keyspace); }
   // False from the moment that the keyspace is dropped, before its keys are removed.

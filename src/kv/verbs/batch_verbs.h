@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "kv/verbs/key_verbs.h"
+#include "state/volatile_group.h"
 #include "verb/fence.h"
 
 namespace quorate::kv {
@@ -204,23 +205,28 @@ struct Txn {
   bool operator==(const Txn&) const = default;
 };
 
+inline constexpr Rule kSinceVolatile = {.since = 1};
 inline constexpr Rule kNotDefault = {.min = 1, .max = kRealKeyspaceIdMax};
 inline constexpr Rule kSettingsRevision = {.min = 1};
 
 // Sends a group the settings of a keyspace. The limits are this group's share of the quota.
 struct SetKeyspace {
   using Answer = AdminResult;
+  static constexpr Verb kInternal = {
+      .name = {}, .text = {}, .version = 1, .levels = {0, state::kVolatileLevel}};
   KeyspaceId keyspace = {};
   // The version of the settings. A group that already has this version or a newer one ignores the
   // command.
   uint64_t revision = 0;
-  uint64_t keys_max = 0;   // 0 means no quota
-  uint64_t bytes_max = 0;  // of keys and values; 0 means no quota
+  uint64_t keys_max = 0;     // 0 means no quota
+  uint64_t bytes_max = 0;    // of keys and values; 0 means no quota
+  bool is_volatile = false;  // the same in every version of the settings
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kParentKeyspace);
     io("revision", self.revision);
     io("keys_max", self.keys_max);
     io("bytes_max", self.bytes_max);
+    io("volatile", self.is_volatile, kSinceVolatile);
   }
   bool operator==(const SetKeyspace&) const = default;
 };

@@ -138,10 +138,11 @@ class CacheProtocol final : public coherence::CacheFront {
     Instant fetch_at;  // when the reader stops waiting, and asks the leader
   };
 
-  // True if reads bypass the cache: caching is off, or this node leads the group and can read its
-  // state machine directly.
+  // True if reads bypass the cache: caching is off, this node leads the group and can read its
+  // state machine directly, or the read must be refused.
   [[nodiscard]] bool bypasses_cache(GroupId group) const {
-    return !settings_.is_enabled || (settings_.mutex == nullptr && host_.is_leader_of(group));
+    return !settings_.is_enabled || (settings_.mutex == nullptr && host_.is_leader_of(group)) ||
+           host_.refuses_clients();
   }
   void handle_message(NodeId from, const coherence::Message& message);
   void send(NodeId to, const coherence::Message& message);

@@ -51,6 +51,8 @@ class CacheProtocolHost : public coherence::LeadershipCheck {
   // A log entry may be held back until cached copies of its keys are invalidated (cache_gate.h).
   // This function retries such entries of the group.
   virtual void retry_blocked_writes(GroupId group) = 0;
+  // See RequestDispatcher::refuses_clients().
+  [[nodiscard]] virtual bool refuses_clients() const { return false; }
   [[nodiscard]] virtual bool is_leader_of(GroupId group) const = 0;
   // Returns the applied index of this node's replica, or nothing if it has no usable replica.
   [[nodiscard]] virtual std::optional<Index> applied_index(GroupId group) const = 0;

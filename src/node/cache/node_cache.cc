@@ -5,11 +5,13 @@
 #include <string>
 #include <utility>
 
+#include "base/mutant.h"
 #include "coherence/state.h"
 #include "node/replica/replicas.h"
 #include "node/request/request_dispatcher.h"
 #include "node/runtime/peers.h"
 #include "state/batch.h"
+#include "state/volatile_group.h"
 
 namespace quorate::node {
 namespace {
@@ -19,9 +21,42 @@ namespace {
 constexpr Duration kLeaseProposalTimeout = Duration::seconds(1);
 
 constexpr auto kLogged = coherence::CacheHome::ValueKind::kLogged;
+constexpr auto kUnlogged = coherence::CacheHome::ValueKind::kUnlogged;
+
+struct GateHost {
+  Context& context;
+  CacheProtocol& protocol;
+  Group& group;
+};
 
 const coherence::State* cache_state_of(const state::GroupMachine& machine) {
   return state::machine_cast<coherence::State>(machine.service(coherence::State::kService));
+}
+
+// Returns the header for the response to `read` in this state. `may_cache` is called only if
+// nothing else forbids caching, because it prepares the group for that.
+template <class MayCache>
+coherence::FillHeader fill_header_for(const WaitingRead& read, const GroupState& state, Stamp time,
+                                      const GateHost& host, const MayCache& may_cache) {
+  const state::AnyMachine* const machine = state.machine().service(read.service);
+  std::string_view query = read.body;
+  // The response may be cached only if this node holds a valid Raft leader lease. Also, the sender
+  // must have routed the query by the region's current settings (state/routing.h).
+  if (!state.machine().is_routing_current(state::consume_routing(query)) ||
+      !host.protocol.may_cache(read.caching_node) || machine == nullptr ||
+      !host.group.raft().lease_read_index(host.context.clock.now()).has_value()) {
+    return {};
+  }
+  const std::optional<coherence::CacheableResponse> cacheable =
+      host.context.options.cache.rules.cacheable(read.service, *machine, query, time);
+  if (!cacheable.has_value() || !may_cache()) {
+    return {};
+  }
+  const GroupId id = state.origin().group;
+  coherence::FillHeader fill = host.protocol.make_fill_header(
+      id, *cacheable, read.caching_node, state::is_volatile(id) ? kUnlogged : kLogged);
+  fill.time = time;
+  return fill;
 }
 
 class GroupCacheGate final : public CacheGate {
@@ -38,6 +73,7 @@ class GroupCacheGate final : public CacheGate {
   void forbid_caching(WaitingRead& read) override;
   bool is_caching_enabled() const override { return protocol_.is_enabled(); }
   void serve_unlogged(HomeCall call) override { protocol_.handle_call(std::move(call)); }
+  std::unique_ptr<VolatileCacheGate> make_volatile_gate(const GroupState& state) override;
   void on_leadership_changed(Instant now) override;
   void close(Instant now) override { protocol_.on_leadership_changed(group_.id(), Term(), now); }
   Result<bool> prepare_transfer(NodeId target, Instant now) override;
@@ -54,6 +90,11 @@ class GroupCacheGate final : public CacheGate {
   // Returns true if this leader can now allow other nodes to cache the group's responses. REQUIRES:
   // this replica is the leader and holds a valid Raft leader lease.
   [[nodiscard]] bool is_cacheable(Instant now);
+  // The first half of is_cacheable(): true once the log has the length of the cache lease.
+  [[nodiscard]] bool log_lease_duration(Instant now);
+  [[nodiscard]] coherence::TouchedLines touched_by(std::string_view payload) const;
+  // Makes the next take_blocked() return true.
+  void note_blocked() { term_.has_blocked_entry = true; }
 
  private:
   struct PendingInvalidation {
@@ -74,7 +115,6 @@ class GroupCacheGate final : public CacheGate {
     std::array<PendingInvalidation, 2> invalidations;
   };
 
-  [[nodiscard]] coherence::TouchedLines touched_by(std::string_view payload) const;
   void propose_lease_duration(Instant now);
 
   Context& context_;
@@ -168,7 +208,7 @@ bool GroupCacheGate::learn_prior_leases() {
   return true;
 }
 
-bool GroupCacheGate::is_cacheable(Instant now) {
+bool GroupCacheGate::log_lease_duration(Instant now) {
   const coherence::State* const cache_state = cache_state_of(group_.machine());
   if (!learn_prior_leases() || cache_state == nullptr) {
     return false;
@@ -177,6 +217,13 @@ bool GroupCacheGate::is_cacheable(Instant now) {
   // next leader knows how long to wait before it accepts writes.
   if (cache_state->lease() < protocol_.lease()) {
     propose_lease_duration(now);
+    return false;
+  }
+  return true;
+}
+
+bool GroupCacheGate::is_cacheable(Instant now) {
+  if (!log_lease_duration(now)) {
     return false;
   }
   if (!protocol_.home().is_tracking(group_.id())) {
@@ -204,23 +251,10 @@ void GroupCacheGate::propose_lease_duration(Instant now) {
 }
 
 void GroupCacheGate::write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) {
-  const Instant now = context_.clock.now();
-  coherence::FillHeader fill;
-  const state::AnyMachine* const machine = group_.machine().service(read.service);
-  std::string_view query = read.body;
-  // The response may be cached only if this node holds a valid Raft leader lease. Also, the sender
-  // must have routed the query by the region's current settings (state/routing.h).
-  if (group_.machine().is_routing_current(state::consume_routing(query)) &&
-      protocol_.may_cache(read.caching_node) && machine != nullptr &&
-      group_.raft().lease_read_index(now).has_value()) {
-    const std::optional<coherence::CacheableResponse> cacheable =
-        context_.options.cache.rules.cacheable(read.service, *machine, query, time);
-    if (cacheable.has_value() && is_cacheable(now)) {
-      fill = protocol_.make_fill_header(group_.id(), *cacheable, read.caching_node, kLogged);
-      fill.time = time;
-    }
-  }
-  coherence::encode(fill, answer);
+  const auto may_cache = [this] { return is_cacheable(context_.clock.now()); };
+  coherence::encode(
+      fill_header_for(read, group_.state(), time, {context_, protocol_, group_}, may_cache),
+      answer);
 }
 
 void GroupCacheGate::forbid_caching(WaitingRead& read) {
@@ -257,6 +291,72 @@ void GroupCacheGate::tick(Instant now) {
                          transfer_flush_.is_saving() || group_.raft().is_transferring());
 }
 
+// The home tracks a volatile group apart from its Raft group, so that the writes of one never wait
+// for the holders of the other. Only the length of the lease is shared, because it is in the log.
+class VolatileGroupGate final : public VolatileCacheGate {
+ public:
+  VolatileGroupGate(const GateHost& host, GroupCacheGate& durable_gate, const GroupState& state)
+      : host_(host), durable_gate_(durable_gate), state_(state), id_(state.origin().group) {}
+
+  bool may_serve(Instant now) override {
+    return durable_gate_.learn_prior_leases() && (home().may_serve(host_.group.id(), now) ||
+                                                  MUTANT(volatile_leader_ignores_cache_leases));
+  }
+  bool may_apply(std::string_view payload, Instant now) override;
+  void on_applied() override {
+    if (ticket_.has_value()) {
+      home().cancel_write(id_, *std::exchange(ticket_, std::nullopt));
+    }
+  }
+  void close(Instant now) override {
+    ticket_.reset();
+    home().end_leadership(id_, now);
+  }
+  void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) override;
+  void forbid_caching(WaitingRead& read) override { durable_gate_.forbid_caching(read); }
+
+ private:
+  [[nodiscard]] coherence::CacheHome& home() const { return host_.protocol.home(); }
+
+  const GateHost host_;
+  GroupCacheGate& durable_gate_;
+  const GroupState& state_;
+  const GroupId id_;
+  std::optional<coherence::CacheHome::Ticket> ticket_;  // of the entry in progress
+};
+
+bool VolatileGroupGate::may_apply(std::string_view payload, Instant now) {
+  if (!home().is_tracking(id_)) {
+    return true;
+  }
+  if (!ticket_.has_value()) {
+    ticket_ = home().begin_write(id_, durable_gate_.touched_by(payload), now);
+  }
+  if (home().may_propose(id_, *ticket_, now)) {
+    return true;
+  }
+  durable_gate_.note_blocked();
+  return false;
+}
+
+void VolatileGroupGate::write_fill_header(const WaitingRead& read, Stamp time,
+                                          std::string& answer) {
+  const auto may_cache = [this] {
+    if (!durable_gate_.log_lease_duration(host_.context.clock.now())) {
+      return false;
+    }
+    if (!home().is_tracking(id_)) {
+      home().begin_leadership(id_, Instant());
+    }
+    return true;
+  };
+  coherence::encode(fill_header_for(read, state_, time, host_, may_cache), answer);
+}
+
+std::unique_ptr<VolatileCacheGate> GroupCacheGate::make_volatile_gate(const GroupState& state) {
+  return std::make_unique<VolatileGroupGate>(GateHost{context_, protocol_, group_}, *this, state);
+}
+
 // The cast is safe because every gate comes from NodeCache::make_gate().
 GroupCacheGate& gate_of(Group& group) { return static_cast<GroupCacheGate&>(group.cache_gate()); }
 
@@ -281,7 +381,7 @@ std::unique_ptr<CacheGate> NodeCache::make_gate(Group& group) {
 }
 
 bool NodeCache::has_leader_lease(GroupId id) {
-  Group* const group = deps_.replicas.find(id);
+  Group* const group = deps_.replicas.find(state::raft_group_of(id));
   if (group == nullptr || !group->is_leader() || !deps_.failure.ok()) {
     return false;
   }
@@ -310,13 +410,15 @@ void NodeCache::forward_write(const state::Query& request, state::Done done) {
 }
 
 void NodeCache::retry_blocked_writes(GroupId id) {
-  if (Group* const group = deps_.replicas.find(id); group != nullptr) {
+  if (Group* const group = deps_.replicas.find(state::raft_group_of(id)); group != nullptr) {
     group->retry_blocked_writes();
   }
 }
 
+bool NodeCache::refuses_clients() const { return deps_.requests.refuses_clients(); }
+
 bool NodeCache::is_leader_of(GroupId id) const {
-  const Group* const group = deps_.replicas.find(id);
+  const Group* const group = deps_.replicas.find(state::raft_group_of(id));
   return group != nullptr && group->is_leader();
 }
 

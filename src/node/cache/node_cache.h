@@ -108,6 +108,7 @@ class NodeCache final : private CacheProtocolHost {
   void fetch(const state::Query& query, state::Done done) override;
   void forward_write(const state::Query& request, state::Done done) override;
   void retry_blocked_writes(GroupId id) override;
+  bool refuses_clients() const override;
   bool is_leader_of(GroupId id) const override;
   std::optional<Index> applied_index(GroupId id) const override;
   std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(

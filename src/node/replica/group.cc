@@ -121,13 +121,7 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
   // A request to stop a running script is handled at once. In the read queue, it would wait for the
   // very script that it is meant to stop.
   if (read.body == state::kStopSpeculationQuery && read.caching_node.none()) {
-    const bool was_running =
-        write_path_.speculation() != nullptr && write_path_.speculation()->stop_command();
-    std::string answer;
-    state::encode_status(
-        was_running ? Status() : Status(Code::kNotFound, "no speculative command is running"),
-        answer);
-    return read.done(Status(), answer, state_.origin());
+    return read.done(Status(), stop_speculation(write_path_.speculation()), state_.origin());
   }
   if (read.body.starts_with(state::kReplicationQuery) && read.caching_node.none()) {
     Reader reader(std::string_view(read.body).substr(state::kReplicationQuery.size()));
@@ -235,6 +229,9 @@ void Group::on_link(NodeId peer, bool up, Instant now) {
 }
 
 void Group::fail_pending_requests() {
+  if (volatile_ != nullptr) {
+    volatile_->fail_requests();
+  }
   write_path_.proposals().fail_all();
   expiry_.refuse_heartbeats();
   for (WaitingRead& read : read_path_.take_all()) {
@@ -268,6 +265,9 @@ void Group::tick(Instant now) {
   if (is_leader() && expiry_.is_due(now)) {
     mark_dirty();
   }
+  if (volatile_ != nullptr) {
+    volatile_->tick(now);
+  }
   taker_.tick(now);
   if (state_.is_between_entries() && wants_compaction()) {
     state_.machine().compact();
@@ -280,7 +280,10 @@ Instant Group::next_tick(Instant now) const {
   }
   // The interval is counted from the last tick and not from now. This function is called after each
   // piece of work, so steady traffic would otherwise postpone the tick for ever.
-  const Instant next = std::min(raft().deadline(), ticked_at_ + kTickIntervalMax);
+  Instant next = std::min(raft().deadline(), ticked_at_ + kTickIntervalMax);
+  if (volatile_ != nullptr) {
+    next = std::min(next, volatile_->next_tick(now));
+  }
   if (is_leader()) {
     return std::min(next, expiry_.next_check(now, kTickIntervalMax));
   }
@@ -293,7 +296,8 @@ Instant Group::next_tick(Instant now) const {
 bool Group::wants_ticks() const {
   return !raft().is_quiet() || pending() != 0 || (is_leader() && expiry_.has_next_expiry()) ||
          gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
-         taker_.is_queued() || storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction();
+         taker_.is_queued() || storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction() ||
+         (volatile_ != nullptr && volatile_->next_tick(context_.now) != Instant::never());
 }
 
 bool Group::wants_compaction() const {
@@ -309,6 +313,9 @@ void Group::process_pending(Instant now) {
   }
   write_path_.propose_batches(expiry_, now);
   read_path_.request_read_index(now);
+  if (volatile_ != nullptr) {
+    process_volatile(now);
+  }
   handle_readys(now);
 }
 
@@ -330,6 +337,9 @@ void Group::handle_ready(raft::Ready& ready, Instant now) {
       guard_.watermark().initialize(std::max(read.index, log_.commit()));
     }
     read_path_.on_read_index(read);
+    if (volatile_ != nullptr) {
+      volatile_->on_read_index(read);
+    }
   }
   if (!ready.log_reads.empty()) {
     log_.add_reads(ready.log_reads);
@@ -531,17 +541,7 @@ bool Group::apply(Instant now) {
     write_path_.flow_control().on_slice(started_at, ended_at, has_more);
   }
   if (applied() != applied_before) {
-    expiry_.on_applied();
-    state_.advance_clock(now);
-    log_.raft().on_applied(applied());
-    gate_->on_applied();
-    retry_blocked_writes();
-    // A client in a blocking call on a follower's node wakes up only when that follower applies the
-    // entry. So send the commit index at once instead of with the next message.
-    if (const uint64_t wake_count = machine().wake_count();
-        std::exchange(wake_count_, wake_count) != wake_count) {
-      log_.raft().broadcast_commit(now);
-    }
+    on_entries_applied(now);
   }
   if (write_path_.is_round_over()) {
     write_path_.leave_round();
@@ -550,6 +550,23 @@ bool Group::apply(Instant now) {
     log_.clear_replay_buffer();
   }
   return applied() < log_.commit() && has_more;
+}
+
+void Group::on_entries_applied(Instant now) {
+  expiry_.on_applied();
+  state_.advance_clock(now);
+  log_.raft().on_applied(applied());
+  gate_->on_applied();
+  if (volatile_ != nullptr) {
+    volatile_->on_durable_applied();
+  }
+  retry_blocked_writes();
+  // A client in a blocking call on a follower's node wakes up only when that follower applies the
+  // entry. So send the commit index at once instead of with the next message.
+  if (const uint64_t wake_count = machine().wake_count();
+      std::exchange(wake_count_, wake_count) != wake_count) {
+    log_.raft().broadcast_commit(now);
+  }
 }
 
 // Returns true if the whole entry was applied. Returns false if the replica has halted, or if a
@@ -576,6 +593,9 @@ bool Group::apply_entry(const raft::Entry& entry) {
   }
   guard_.on_applied(entry.index);
   ++context_.counters.entries_applied;
+  if (entry.kind == raft::EntryKind::kNoop && entry.term == raft().term() && is_leader()) {
+    count_emptied_partitions();
+  }
   expiry_.on_entry();
   check_divergence();
   if (answer_sink != nullptr) {
@@ -694,6 +714,41 @@ void Group::halt(const std::string& reason) {
     rerouter_.forward_read(id(), std::move(read));
   }
   delegate_.on_halted(id(), reason);
+}
+
+// ---- the volatile group -------------------------------------------------------------------------
+
+VolatileReplica* Group::volatile_replica() {
+  if (!is_leader() || !state_.is_usable() || !context_.options.volatile_rules.has_value()) {
+    return nullptr;
+  }
+  if (volatile_ == nullptr) {
+    volatile_ = std::make_unique<VolatileReplica>(
+        context_, rerouter_, VolatileReplica::Dependencies{*this, log_, state_, *gate_});
+  }
+  return volatile_->is_current() ? volatile_.get() : nullptr;
+}
+
+void Group::process_volatile(Instant now) {
+  if (!volatile_->is_current()) {
+    std::exchange(volatile_, nullptr)->reroute_requests();
+    scheduler_.note_volatile_changed(*this);
+  } else if (volatile_->process_pending(now)) {
+    scheduler_.note_volatile_changed(*this);
+  }
+}
+
+size_t Group::count_volatile_partitions() const {
+  const std::optional<state::VolatileRules>& rules = context_.options.volatile_rules;
+  const state::AnyMachine* const durable = rules ? machine().service(rules->service) : nullptr;
+  return durable == nullptr ? 0 : rules->count_partitions(*durable);
+}
+
+void Group::count_emptied_partitions() {
+  if (const size_t count = count_volatile_partitions(); count > 0) {
+    context_.counters.volatile_partitions_emptied += count;
+    context_.emptied_groups.insert(id());
+  }
 }
 
 // ---- a snapshot replaces the machine ------------------------------------------------------------

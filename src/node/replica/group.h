@@ -26,6 +26,7 @@
 #include "base/status.h"
 #include "node/replica/snapshots.h"
 #include "node/replica/turn_scheduler.h"
+#include "node/replica/volatile_replica.h"
 #include "node/runtime/crash_loop_guard.h"
 #include "node/runtime/ticker.h"
 #include "node/serving/cache_gate.h"
@@ -243,6 +244,15 @@ class Group final : public Tickable,
   [[nodiscard]] WritePath& write_path() { return write_path_; }
   [[nodiscard]] ReadPath& read_path() { return read_path_; }
   [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
+  // Returns the replica of this group's volatile group, and creates it if necessary. Returns null
+  // unless this node is the leader.
+  [[nodiscard]] VolatileReplica* volatile_replica();
+  // Returns null if there is no such replica now.
+  [[nodiscard]] const GroupState* volatile_state() const {
+    return volatile_ == nullptr ? nullptr : &volatile_->state();
+  }
+  // The number of partitions that a change of the leader would empty.
+  [[nodiscard]] size_t count_volatile_partitions() const;
   [[nodiscard]] const GroupState& state() const { return state_; }
   [[nodiscard]] const CrashLoopGuard& crash_guard() const { return guard_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
@@ -270,6 +280,7 @@ class Group final : public Tickable,
   void handle_ready(raft::Ready& ready, Instant now);
   [[nodiscard]] bool apply(Instant now);
   [[nodiscard]] bool apply_entry(const raft::Entry& entry);
+  void on_entries_applied(Instant now);
   [[nodiscard]] Status apply_guarded(const raft::Entry& entry, state::AnswerSink* answer_sink);
   [[nodiscard]] Status skip_command(const raft::Entry& entry);
   // Halts the replica if the entry must not be applied now, and returns true if it did.
@@ -277,6 +288,8 @@ class Group final : public Tickable,
   void init_completion_watermark(Instant now);
   void halt_after_crashes(const raft::Entry& entry);
   void check_divergence();
+  void process_volatile(Instant now);
+  void count_emptied_partitions();
   void abort_long_command() override;
   void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
                    const Status& restore_status) override;
@@ -297,6 +310,7 @@ class Group final : public Tickable,
   ReadPath read_path_;
   WritePath write_path_;
   DivergenceCheck divergence_check_;
+  std::unique_ptr<VolatileReplica> volatile_;  // only on a leader, from its first volatile request
   Instant ticked_at_;
   // The state machine's wake_count() when it was last checked. If the count has changed, an applied
   // entry may unblock clients that are waiting on other nodes.

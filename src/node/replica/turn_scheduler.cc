@@ -62,6 +62,10 @@ void TurnScheduler::note_restored(Group& group) {
   mark_dirty(group);
 }
 
+void TurnScheduler::note_volatile_changed(const Group& group) {
+  deps_.listeners.note_applied(state::volatile_group_of(group.id()));
+}
+
 // A loop may be iterating over working_, applying_ or redirtied_. So the group is replaced by null
 // in these lists instead of being erased.
 void TurnScheduler::remove_group(Group& group) {

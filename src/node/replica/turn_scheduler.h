@@ -137,6 +137,8 @@ class TurnScheduler {
   void mark_dirty(Group& group);
   // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
   void note_restored(Group& group);
+  // Notifies the listeners of a change of the group's volatile group.
+  void note_volatile_changed(const Group& group);
   // Drops all pointers to the group. Must be called when a group is destroyed.
   void remove_group(Group& group);
   // Calls work() and apply_committed() of all groups that mark_dirty() has scheduled. If there are

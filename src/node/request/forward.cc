@@ -12,6 +12,7 @@
 #include "state/routing.h"
 #include "state/sessions.h"
 #include "state/slots.h"
+#include "state/volatile_group.h"
 
 namespace quorate::node {
 namespace {
@@ -686,6 +687,10 @@ void Retrier::abandon_attempt(uint32_t number, bool is_target_lost) {
   targets_.clear_leader_hint(request.group);
   request.in_doubt = true;
   slot.attempt_id = 0;
+  if (state::is_volatile(request.group) && !MUTANT(volatile_commands_are_resent)) {
+    return on_refused(number, Status(Code::kUnknownOutcome,
+                                     "the leader of a volatile partition has not responded"));
+  }
   if (MUTANT(repeats_are_new_commands)) {
     ++slot.generation;
   }

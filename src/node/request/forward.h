@@ -262,7 +262,7 @@ class Forwarder {
 // Only the response to the latest attempt counts. A node that receives a command from a Retrier
 // never forwards that command further. The commands need not stay in order, so Retrier, unlike
 // Forwarder, has no queue. A command fails with kUnknownOutcome
-//   - if it is in doubt at its deadline;
+//   - if it is in doubt at its deadline, or as soon as it is in doubt in a volatile group;
 //   - if it was applied, but the leader caught up by snapshot and does not have the result;
 //   - if two leaders died while executing it before replication, as they do with a Lua script.
 //     The command may have caused the crashes.

@@ -47,6 +47,10 @@ void RequestDispatcher::propose(const state::Command& command, state::Done&& don
   if (Group* const group = local_proposer_for(command); group != nullptr) {
     return group->write_path().add(command, std::move(done), context_.now + command.timeout);
   }
+  if (VolatileReplica* const replica = local_volatile_replica(command.group);
+      replica != nullptr && !forwarder_.has_retry_queue(command.group)) {
+    return replica->propose(command, std::move(done), context_.now + command.timeout);
+  }
   forward(make_forwarded(command, now() + command.timeout, std::move(done)));
 }
 
@@ -121,6 +125,18 @@ Group* RequestDispatcher::local_proposer_for(const state::Command& command) cons
   return can_propose ? group : nullptr;
 }
 
+VolatileReplica* RequestDispatcher::local_volatile_replica(GroupId id) const {
+  Group* const group = state::is_volatile(id) ? find_raft_group(id) : nullptr;
+  if (group == nullptr || !failure_.ok()) {
+    return nullptr;
+  }
+  return group->volatile_replica();
+}
+
+Group* RequestDispatcher::find_raft_group(GroupId id) const {
+  return replicas_.find(state::raft_group_of(id));
+}
+
 void RequestDispatcher::forward(std::unique_ptr<ForwardedRequest> command) {
   ASSERT(command->kind == ForwardKind::kCommand);
   if (command->origin_node.none()) {
@@ -154,6 +170,7 @@ void RequestDispatcher::watch_for_timeout(ForwardedRequest& command) {
 
 void RequestDispatcher::report_timeout(GroupId id, const TimedOutRequest& request) {
   constexpr Duration kTimeout = Duration::seconds(2);
+  id = state::raft_group_of(id);
   const Group* const group = replicas_.find(id);
   if (now() - request.started_at < LastTimedOutRequest::kWaitMin ||
       (group != nullptr && !group->counts_timeout(request))) {
@@ -242,7 +259,11 @@ state::LocalReadView RequestDispatcher::read_here(GroupId id, state::ServiceId s
                                                   state::ReadMode mode) {
   Group* const group = replicas_.find(id);
   if (group == nullptr) {
-    return {};
+    VolatileReplica* const replica = local_volatile_replica(id);
+    if (replica == nullptr || refuses_clients()) {
+      return {};
+    }
+    return replica->local_read_view(service);
   }
   mode = effective_read_mode(id, service, mode);
   state::LocalReadView read = !failure_.ok() || refuses_read(id, mode)
@@ -282,6 +303,9 @@ state::ReadMode RequestDispatcher::effective_read_mode(GroupId id, state::Servic
 }
 
 bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
+  if (state::is_volatile(request.group)) {
+    return try_serve_volatile(request);
+  }
   Group* const group = replicas_.find(request.group);
   if (group == nullptr || !failure_.ok() || bootstrapper_.awaits_initial_members()) {
     return false;
@@ -317,6 +341,31 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
       !group->is_leader()) {
     return false;
   }
+  WaitingRead read = accept_read(request);
+  if (is_heartbeat) {
+    group->heartbeat(std::move(read));
+  } else {
+    group->query(std::move(read), request.mode);
+  }
+  return true;
+}
+
+bool RequestDispatcher::try_serve_volatile(ForwardedRequest& request) {
+  VolatileReplica* const replica = local_volatile_replica(request.group);
+  if (replica == nullptr) {
+    return false;
+  }
+  if (request.kind == ForwardKind::kCommand) {
+    replica->propose(command_of(request, context_.now), std::move(request.done), request.deadline);
+  } else if (request.kind == ForwardKind::kHeartbeat) {
+    replica->heartbeat(accept_read(request));
+  } else {
+    replica->query(accept_read(request));
+  }
+  return true;
+}
+
+WaitingRead RequestDispatcher::accept_read(ForwardedRequest& request) {
   if (request.mode.wants_notification && !request.origin_node.none()) {
     apply_notifier_.add_subscriber(request.group, request.origin_node);
   }
@@ -330,12 +379,7 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
   if (request.kind == ForwardKind::kFetch) {
     read.caching_node = request.origin_node.none() ? context_.options.id : request.origin_node;
   }
-  if (is_heartbeat) {
-    group->heartbeat(std::move(read));
-  } else {
-    group->query(std::move(read), request.mode);
-  }
-  return true;
+  return read;
 }
 
 bool RequestDispatcher::serve_unlogged(CacheGate& gate, ForwardedRequest& request) const {
@@ -361,7 +405,7 @@ void RequestDispatcher::mark_overtaken(GroupId id) {
 }
 
 NodeId RequestDispatcher::leader_of(GroupId id) {
-  const Group* const group = replicas_.find(id);
+  const Group* const group = find_raft_group(id);
   if (group == nullptr) {
     return NodeId();
   }
@@ -372,6 +416,7 @@ std::vector<NodeId> RequestDispatcher::replicas_of(GroupId id) {
   // Collect the nodes that may have a replica, because any of them can name the leader. The local
   // replica's list of voters may be empty or stale, so add the nodes from the cluster map. If
   // neither source names a node and the cluster is already founded, fall back to all peers.
+  id = state::raft_group_of(id);
   const Group* const group = replicas_.find(id);
   std::vector<NodeId> replicas;
   if (group != nullptr) {
@@ -393,7 +438,7 @@ std::vector<NodeId> RequestDispatcher::replicas_of(GroupId id) {
 // Assumes that replicas_of() lists the leader first.
 NodeId RequestDispatcher::nearer_replica_of(GroupId id) {
   std::vector<NodeId> replicas;
-  if (round_trip() > Duration()) {
+  if (round_trip() > Duration() && !state::is_volatile(id)) {
     replicas = replicas_of(id);
   }
   NodeId nearest;

@@ -92,6 +92,7 @@ class PeerOutboxes;
 class Peers;
 class Replicas;
 class TurnScheduler;
+class VolatileReplica;
 
 class RequestDispatcher final : public RequestRerouter,
                                 private ForwarderDelegate,
@@ -201,6 +202,12 @@ class RequestDispatcher final : public RequestRerouter,
   // Returns the local replica if it can propose the command now, or null if the command must be
   // forwarded.
   [[nodiscard]] Group* local_proposer_for(const state::Command& command) const;
+  // Returns null unless `id` is a volatile group that this node can serve.
+  [[nodiscard]] VolatileReplica* local_volatile_replica(GroupId id) const;
+  [[nodiscard]] Group* find_raft_group(GroupId id) const;
+  [[nodiscard]] bool try_serve_volatile(ForwardedRequest& request);
+  // Moves the body and the callback of a request that this node will serve into a read.
+  [[nodiscard]] WaitingRead accept_read(ForwardedRequest& request);
   // Like try_serve_locally(), for a cache value that exists only in the leader's memory.
   [[nodiscard]] bool serve_unlogged(CacheGate& gate, ForwardedRequest& request) const;
   void on_call(NodeId from, std::string_view bytes, rpc::RpcEndpoint::ResponseHandle answer);

@@ -67,7 +67,10 @@ struct Counters {
   uint64_t checksum_mismatches = 0;
   uint64_t flush_failures = 0;
   uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk
-  uint64_t stalls = 0;               // ticks skipped because the process had stalled
+  uint64_t volatile_replicas = 0;    // created since the start
+  // Partitions of volatile groups that lost their values, because this node became their leader.
+  uint64_t volatile_partitions_emptied = 0;
+  uint64_t stalls = 0;  // ticks skipped because the process had stalled
 };
 
 // Failures of background work that is retried. No client sees these errors, so the server reports
@@ -126,6 +129,7 @@ struct Context {
   WriteStalls write_stalls;
   BackgroundFailures background_failures;
   std::optional<LastTimedOutRequest> last_timed_out_request;
+  std::set<GroupId> emptied_groups;  // see Node::take_emptied_groups()
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
   // own.
   raft::Ready ready;

@@ -19,6 +19,7 @@
 #include "state/batch.h"
 #include "state/command_id.h"
 #include "state/machine.h"
+#include "state/volatile_group.h"
 #include "wal/wal.h"
 
 namespace quorate::node {
@@ -143,6 +144,8 @@ struct Options {
   size_t crowded_group_count = 128;
   size_t groups_per_block = 64;
   CacheOptions cache;
+  // If not set, the node serves no volatile group.
+  std::optional<state::VolatileRules> volatile_rules;
   // Estimates the cost of requests for throttling. If not set, only a request's size counts.
   std::optional<CostEstimators> costs;
   // Finds out who has sent a speculative command. By default, all have the same sender.

@@ -8,6 +8,7 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <string_view>
 
@@ -29,13 +30,41 @@ struct HomeCall {
   state::Done done;
 };
 
-class CacheGate {
+class GroupState;
+
+// Decides whether the node that has sent a read may cache the response.
+class CacheFillGate {
+ public:
+  virtual ~CacheFillGate() = default;
+
+  // Appends a header (coherence::FillHeader) to `answer`. The header tells the requesting node,
+  // `read.caching_node`, whether it may cache the response, and for how long. `time` is the time of
+  // the read.
+  virtual void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) = 0;
+  // Called if this replica cannot serve `read` and forwards it. The response will tell the
+  // requesting node not to cache the value.
+  virtual void forbid_caching(WaitingRead& read) = 0;
+};
+
+// The gate of a volatile group (state/volatile_group.h), for one term.
+class VolatileCacheGate : public CacheFillGate {
+ public:
+  // Returns true once the leader has applied all entries of earlier terms, and the cache leases of
+  // earlier leaders have expired.
+  [[nodiscard]] virtual bool may_serve(Instant now) = 0;
+  // Like CacheGate::may_propose(). REQUIRES: repeated calls use the same payload, until
+  // on_applied() is called.
+  [[nodiscard]] virtual bool may_apply(std::string_view payload, Instant now) = 0;
+  virtual void on_applied() = 0;
+  // Makes other nodes drop their copies, because the values are about to be destroyed.
+  virtual void close(Instant now) = 0;
+};
+
+class CacheGate : public CacheFillGate {
  public:
   // The origin of a log entry: a batch of client commands (kBatch), or a command that removes
   // expired data (kExpiryCommand). The gate can hold back one entry of each kind at a time.
   enum class EntrySource : uint8_t { kBatch, kExpiryCommand };
-
-  virtual ~CacheGate() = default;
 
   // ---- writes -----------------------------------------------------------------------------------
   // Returns true if the caller must ask may_propose() before it proposes an entry. It is false for
@@ -55,16 +84,12 @@ class CacheGate {
   [[nodiscard]] virtual bool take_blocked() = 0;
 
   // ---- requests from other caches ---------------------------------------------------------------
-  // Appends a header (coherence::FillHeader) to `answer`. The header tells the requesting node,
-  // `read.keeper`, whether it may cache the response, and for how long. `time` is the time of the
-  // read.
-  virtual void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) = 0;
-  // Called if this replica cannot serve `read` and forwards it. The response will tell the
-  // requesting node not to cache the value.
-  virtual void forbid_caching(WaitingRead& read) = 0;
   [[nodiscard]] virtual bool is_caching_enabled() const = 0;
   // REQUIRES: is_caching_enabled(), and this replica is the leader.
   virtual void serve_unlogged(HomeCall call) = 0;
+  // `state` is that of the group's volatile replica. It and this gate must outlive the result.
+  [[nodiscard]] virtual std::unique_ptr<VolatileCacheGate> make_volatile_gate(
+      const GroupState& state) = 0;
 
   // ---- leadership -------------------------------------------------------------------------------
   // Called when the replica has gained or lost the leadership.

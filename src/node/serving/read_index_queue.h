@@ -46,6 +46,9 @@ class ReadIndexQueue {
   // do not overlap.
   static constexpr Duration kNextRoundDelayMax = Duration::millis(10);
 
+  // The contexts of the read index requests are numbered from `last_round` + 1.
+  explicit ReadIndexQueue(uint64_t last_round = 0) : last_round_(last_round) {}
+
   void add(WaitingRead read);
   [[nodiscard]] size_t pending() const;
 
@@ -99,7 +102,7 @@ class ReadIndexQueue {
 
   std::vector<WaitingRead> waiting_;
   std::vector<ReadIndexRound> rounds_;  // the read index requests in flight, oldest first
-  uint64_t last_round_ = 0;
+  uint64_t last_round_;
   Instant started_at_;  // when the latest read index request began
   bool refresh_requested_ = false;
   std::vector<ConfirmedReads> granted_;

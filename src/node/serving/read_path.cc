@@ -240,7 +240,7 @@ void ReadPath::tick(Instant now) {
   if (!log_.is_leader()) {
     for (WaitingRead& read : reads_.take_stalled(now - timeout * kReadRoundsMax)) {
       gate_.forbid_caching(read);
-      rerouter_.forward_read(log_.id(), std::move(read));
+      rerouter_.forward_read(state_.origin().group, std::move(read));
     }
   }
   for (WaitingRead& expired : reads_.take_expired(now)) {

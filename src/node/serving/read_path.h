@@ -38,7 +38,8 @@ class ReadPath {
     GroupSchedulerHandle& scheduler;
     GroupLog& log;
     const GroupState& state;
-    CacheGate& gate;
+    CacheFillGate& gate;
+    uint64_t last_round = 0;  // see ReadIndexQueue
   };
 
   ReadPath(Context& context, RequestRerouter& rerouter, const Dependencies& deps)
@@ -47,7 +48,8 @@ class ReadPath {
         scheduler_(deps.scheduler),
         log_(deps.log),
         state_(deps.state),
-        gate_(deps.gate) {}
+        gate_(deps.gate),
+        reads_(deps.last_round) {}
 
   // Gives direct access to the state machine if `mode` allows a local read right now. Otherwise the
   // result is empty.
@@ -95,7 +97,7 @@ class ReadPath {
   GroupSchedulerHandle& scheduler_;
   GroupLog& log_;
   const GroupState& state_;
-  CacheGate& gate_;
+  CacheFillGate& gate_;
   ReadIndexQueue reads_;
   std::unique_ptr<Backlog> backlog_;
   TimePerUser backlog_times_;

@@ -118,6 +118,15 @@ bool SpeculativeExecutor::stop_command() {
   return is_running;
 }
 
+std::string stop_speculation(SpeculativeExecutor* speculation) {
+  const bool was_running = speculation != nullptr && speculation->stop_command();
+  std::string answer;
+  state::encode_status(
+      was_running ? Status() : Status(Code::kNotFound, "no speculative command is running"),
+      answer);
+  return answer;
+}
+
 bool SpeculativeExecutor::maybe_yield() {
   is_cancelled_ = !yielder_->maybe_yield() || is_cancelled_;
   if (command_deadline_ != Instant::never() &&

@@ -115,4 +115,7 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   size_t entry_commands_ = 0;
 };
 
+// Handles state::kStopSpeculationQuery, and returns its encoded answer. `speculation` may be null.
+[[nodiscard]] std::string stop_speculation(SpeculativeExecutor* speculation);
+
 }  // namespace quorate::node

@@ -383,7 +383,7 @@ std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Argument
     return std::nullopt;
   }
   for (const std::string_view key : keys) {
-    if (!context_.topology.leads(context_.kv.group_of(keyspace, key))) {
+    if (!context_.topology.leads(state::raft_group_of(context_.kv.group_of(keyspace, key)))) {
       forwarded_slots_.insert(slot_of(key));
     }
   }
@@ -494,7 +494,7 @@ Pipeline& Client::pipeline_of(GroupId group) {
 
 // Serves a read directly from this node's replica. Returns false if the caller must send the
 // command to the Raft group, which happens in these cases:
-// - This node has no replica that can serve the requested consistency level.
+// - This node has no replica that can serve the requested consistency level, and no cached copy.
 // - An earlier command to the group is still in flight.
 // - The command turns out to write, to take long, or to have a large reply.
 // - Such reads have already made this turn of the event loop long. The group queues reads fairly.
@@ -507,10 +507,11 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   const state::LocalReadView view =
       context_.kv.proposer().read_here(group, state::ServiceId::kKv, options_.mode);
   const kv::State* const state = state::machine_cast<kv::State>(view.machine);
-  if (state == nullptr) {
+  if (state != nullptr) {
+    prefetch_pipelined_keys(*state);
+  } else if (!context_.cached_reads.may_serve(*entry.command, database())) {
     return false;
   }
-  prefetch_pipelined_keys(*state);
   kv::RedisBatch batch{
       .keyspace = keyspace(), .db = login_.db(), .seed = context_.random_state += 1 << 20};
   batch.level = context_.active_level();
@@ -524,13 +525,17 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   std::string& out = is_first_in_order ? connection_.reply().out() : buffer;
   const size_t begin = out.size();
   ReplyWriter reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
-  const redis::Outcome outcome = state->read(batch, arguments, view.now, reply, context_.lookups);
+  const bool is_done = state != nullptr ? state->read(batch, arguments, view.now, reply,
+                                                      context_.lookups) == redis::Outcome::kDone
+                                        : context_.cached_reads.try_read(*entry.command, database(),
+                                                                         arguments.subspan(1),
+                                                                         reply, context_.lookups);
   if (std::exchange(context_.last_read_at, context_.clock.now()) == Instant()) {
     context_.first_read_at = context_.last_read_at;
     context_.timer.defer(context_.lifetime.guard(
         [&context = context_] { context.first_read_at = context.last_read_at = {}; }));
   }
-  if (outcome != redis::Outcome::kDone) {
+  if (!is_done) {
     return false;
   }
   if (const size_t bytes = out.size() - begin;

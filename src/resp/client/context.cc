@@ -22,7 +22,7 @@ bool Context::is_cluster(kv::KeyspaceId keyspace) const {
 
 bool Context::has_majority(kv::KeyspaceId keyspace) const {
   const ClusterView view = topology.view();
-  const std::vector<GroupId> groups = kv.groups_of(keyspace, {});
+  const std::vector<GroupId> groups = kv.raft_groups_of(keyspace);
   return std::ranges::all_of(view.slots, [&](const SlotRangeView& slots) {
     return view.reaches_majority(slots) ||
            (!slots.group.none() && std::ranges::find(groups, slots.group) == groups.end());

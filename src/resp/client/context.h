@@ -15,6 +15,7 @@
 #include "redis/cursors.h"
 #include "resp/client/backend.h"
 #include "resp/client/blocked_pop.h"
+#include "resp/client/cached_reads.h"
 #include "resp/client/diagnostics.h"
 #include "resp/client/topology.h"
 #include "resp/commands/command_table.h"
@@ -136,6 +137,7 @@ struct Context : Backend {
   Sentinel sentinel{*this, topology, subscribers};
   WaitQueues wait_queues{feed};
   UnackedPops unacked_pops{*this};
+  CachedReads cached_reads{kv};
   redis::ScanCursors cursors;
   SlowLog slow_log;
   MonitorClients monitors;

@@ -86,7 +86,10 @@ constexpr Duration kSlowlogDisabled = Duration::nanos(INT64_MAX);
 
 constexpr ConfigParameter kSettings[] = {
     {"appendfsync", SettingKind::kFixed, "always"},
-    {"appendonly", SettingKind::kFixed, "yes"},
+    fixed_parameter("appendonly",
+                    [](Client& it) {
+                      return std::string(it.context().kv.is_volatile(it.keyspace()) ? "no" : "yes");
+                    }),
     fixed_parameter("cluster-enabled",
                     [](Client& it) {
                       return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
@@ -228,7 +231,7 @@ void set_settings(const ReplyTarget& target, const Listing& listing, size_t from
     const std::string_view words[] = {"_set", listing[at].name, listing[at].value};
     Client& client = target.client();
     return client.run_in_groups(
-        client.context().kv.groups_of(client.keyspace(), {}), words,
+        client.context().kv.raft_groups_of(client.keyspace()), words,
         [target, listing, at](const Status& status, std::string_view bytes) {
           if (!status.ok()) {
             target.fail(status);

@@ -30,7 +30,7 @@ ClusterView view_of(Client& client) {
   GroupId last;
   for (size_t slot = 0; slot < kSlots; ++slot) {
     const auto number = static_cast<uint16_t>(slot);
-    const GroupId group = api.group_of_slot(client.keyspace(), number);
+    const GroupId group = state::raft_group_of(api.group_of_slot(client.keyspace(), number));
     if (view.slots.empty() || group != last) {
       const auto group_range =
           std::find_if(groups.begin(), groups.end(),

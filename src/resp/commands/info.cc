@@ -31,6 +31,7 @@ struct InfoSources {
   Context& context;
   bool is_cluster = false;
   bool has_majority = true;
+  bool is_volatile = false;
   uint16_t port = 0;        // the port that the client connected to
   std::string policy = {};  // maxmemory-policy; empty if it is unknown
   std::array<kv::KeyspaceUsage, redis::kDatabases> usage = {};  // indexed by database
@@ -151,8 +152,9 @@ void add_persistence(const InfoSources& sources, InfoWriter& writer) {
   writer.line("rdb_last_save_time",
               static_cast<uint64_t>(sources.context.clock.wall().millis() / 1'000));
   writer.line("rdb_last_bgsave_status", "ok");
-  writer.line("aof_enabled", 1);
+  writer.line("aof_enabled", sources.is_volatile ? 0 : 1);
   writer.line("aof_last_write_status", "ok");
+  writer.line("volatile_keyspace", sources.is_volatile ? 1 : 0);
 }
 
 void add_stats(const InfoSources& sources, InfoWriter& writer) {
@@ -203,7 +205,8 @@ void add_replication(const InfoSources& sources, InfoWriter& writer) {
     writer.line("master_port", uint64_t{0});
     writer.line("master_link_status", "down");
   }
-  writer.line("connected_slaves", sources.has_majority ? live_followers(sources.context) : 0);
+  writer.line("connected_slaves",
+              sources.has_majority && !sources.is_volatile ? live_followers(sources.context) : 0);
   writer.line("master_repl_offset", uint64_t{0});
 }
 
@@ -333,7 +336,8 @@ void collect_and_reply(const ReplyTarget& target, bool counts_keys,
   Client& client = target.client();
   Context& context = client.context();
   const InfoSources sources{context, context.is_cluster(client.keyspace()),
-                            context.has_majority(client.keyspace()), client.connection().port()};
+                            context.has_majority(client.keyspace()),
+                            context.kv.is_volatile(client.keyspace()), client.connection().port()};
   const auto info = std::make_shared<PendingInfoCommand>(target, sources, std::move(write));
   counts_keys = counts_keys && sources.has_majority && client.login().has_grant();
   if (counts_keys) {

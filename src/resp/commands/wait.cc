@@ -43,6 +43,9 @@ std::string_view parse_wait(Client& client, Arguments arguments, WaitRequest& re
   if (request.timeout_millis < 0) {
     return "ERR timeout is negative";
   }
+  if (request.is_aof && client.context().kv.is_volatile(client.keyspace())) {
+    return "ERR WAITAOF cannot be used in a volatile keyspace, which is never written to disk";
+  }
   if (request.is_aof && !client.context().syncs_writes) {
     return "ERR WAITAOF cannot be used unless storage.sync is always";
   }
@@ -59,6 +62,9 @@ void write_wait_reply(const WaitRequest& request, int64_t followers, ReplyWriter
 
 // Returns the number of followers of the smallest Raft group.
 int64_t follower_count(Client& client) {
+  if (client.context().kv.is_volatile(client.keyspace())) {
+    return 0;
+  }
   std::optional<int64_t> minimum;
   for (const SlotRangeView& slots : client.context().topology.view().slots) {
     minimum = std::min(minimum.value_or(INT64_MAX), std::ssize(slots.followers));

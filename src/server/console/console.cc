@@ -231,9 +231,13 @@ void Console::detect_events(const http::ClusterStatus& status) {
            [this](EventDetector::Place place) { return list_incidents(deps_.node, place); },
        .now = deps_.clock.now()});
   for (ClusterEvent& event : events) {
-    new_events_.push_back(
-        feed_contents_.events.add(std::move(event), status.node, deps_.clock.wall()));
+    record_event(std::move(event));
   }
+}
+
+void Console::record_event(ClusterEvent event) {
+  new_events_.push_back(
+      feed_contents_.events.add(std::move(event), deps_.node.id(), deps_.clock.wall()));
 }
 
 void Console::send_changes(const http::ClusterStatus& status) {

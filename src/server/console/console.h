@@ -52,6 +52,8 @@ class Console {
   }
   // Adds the console's routes to `router`.
   void bind(http::Router& router);
+  // Adds an event of this node to the log that all nodes show.
+  void record_event(ClusterEvent event);
 
  private:
   void take_sample();

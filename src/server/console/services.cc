@@ -53,6 +53,10 @@ LedGroupsSummary inspect_led_groups(node::Node& node) {
         add(summary, led.counts[service.id]);
         led.incidents[{group, service.id}] = summary.incidents;
       }
+      if (const state::LocalReadView other = node.peek(state::volatile_group_of(group), service.id);
+          !group.none() && other.machine != nullptr) {
+        add(service.console_summary(*other.machine, other.now), led.counts[service.id]);
+      }
     }
   }
   for (const verb::ServiceInfo& service : all_services()) {

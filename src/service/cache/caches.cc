@@ -546,7 +546,10 @@ RegionUsageStats usage_of(const coherence::CacheFront& front, kv::KeyspaceId reg
 }
 
 uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done<Info> done) {
-  const Settings& settings = region.settings;
+  Settings settings = region.settings;
+  if (kv_.is_volatile(region.keyspace)) {
+    settings.backing = BackingKind::kNone;
+  }
   const Result<RedisAddress> redis = parse_redis_url(settings.redis);
   auto respond = [settings, is_configured = region.created_at_micros != 0,
                   address = redis.ok() ? redis->to_redacted_string() : std::string(),

@@ -6,8 +6,8 @@
 //   group the others    --> kv::Api ----------------------> the log of the key's group
 //
 // A region is a named cache. Three kinds of region do not write their values to the log at once,
-// and are served by UnloggedRegions instead: regions without a backing store, regions backed by a
-// Redis server, and write-back regions.
+// and are served by UnloggedRegions instead: regions backed by a Redis server, write-back regions,
+// and those regions without a backing store that are older than volatile keyspaces.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const AnswerOrigin& origin) { ... });

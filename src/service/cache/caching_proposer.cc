@@ -16,7 +16,7 @@ namespace quorate::service::cache {
 namespace {
 
 coherence::CacheableRead make_cacheable_read(const state::Query& query, const kv::Get& get) {
-  return {query, cache_line_of(get.keyspace, get.key), get.keyspace.value()};
+  return {query, cache_line_of(get.keyspace, get.key), kv::parent_keyspace(get.keyspace).value()};
 }
 
 // Runs a GetMany as one Get per key, so that each can be served from this node's cache, and

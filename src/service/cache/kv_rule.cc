@@ -18,9 +18,6 @@ class TouchedKeyCollector {
   explicit TouchedKeyCollector(TouchedLines& out) : out_(out) {}
 
   void operator()(const kv::Put& command) { add(command.keyspace, command.key); }
-  // kv::RedisBatch is a batch of Redis commands. Of the Redis databases, only database 0 can be
-  // cached. Commands on other databases are examined too, because they may move a key into database
-  // 0.
   void operator()(const kv::RedisBatch& batch) {
     std::vector<std::string_view> words;
     std::string error;

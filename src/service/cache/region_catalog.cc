@@ -82,6 +82,24 @@ Status check_backing(const Configure& update, const Settings& before, bool is_ne
   return Status();
 }
 
+// Converts a request for the region of a volatile keyspace into the form in which it is stored.
+// That region is like a default one, because its keyspace has the values.
+Result<Configure> for_volatile_keyspace(Configure update) {
+  if (update.backing.value_or(BackingKind::kNone) != BackingKind::kNone ||
+      update.write_back.value_or(Duration()) != Duration() || !update.redis.value_or("").empty()) {
+    return Status(Code::kPreconditionFailed,
+                  "the keyspace is volatile, so its region can only have the backing 'none'");
+  }
+  update.backing.reset();
+  return update;
+}
+
+Status durable_keyspace_error(std::string_view name) {
+  return Status(Code::kPreconditionFailed, "the backing 'none' needs a volatile keyspace, but '" +
+                                               std::string(name) +
+                                               "' is durable; choose a new name for the region");
+}
+
 void apply_update(const Configure& update, Settings& settings) {
   settings.backing = update.backing.value_or(settings.backing);
   settings.redis = update.redis.value_or(settings.redis);
@@ -269,7 +287,11 @@ void RegionCatalog::configure(const Configure& verb, Configured done) {
       done(error, false);
       return;
     }
-    keyspaces_.create({.name = name, .partitions = cluster_.groups()},
+    // A volatile keyspace has one partition, so that it pins only one leader.
+    const bool is_volatile = needs_volatile_keyspace(**update);
+    keyspaces_.create({.name = name,
+                       .partitions = is_volatile ? 1 : cluster_.groups(),
+                       .requested = {.is_volatile = is_volatile}},
                       [this, update, done = std::move(done)](
                           const Status& create_status, const kv::Keyspace& new_keyspace) mutable {
                         // Another client has just created the keyspace, so start again and use it.
@@ -285,8 +307,20 @@ void RegionCatalog::configure(const Configure& verb, Configured done) {
   });
 }
 
-void RegionCatalog::update_settings(const SettingsUpdate& update, kv::KeyspaceId keyspace,
+// Until an upgrade is finalized, such a region keeps its values in the HomeStore, as in 0.1.0.
+bool RegionCatalog::needs_volatile_keyspace(const Configure& update) const {
+  return update.backing == BackingKind::kNone && cluster_.active_level() >= state::kVolatileLevel;
+}
+
+void RegionCatalog::update_settings(SettingsUpdate update, kv::KeyspaceId keyspace,
                                     Configured done) {
+  if (keyspaces_.is_volatile(keyspace)) {
+    const Result<Configure> stored = for_volatile_keyspace(**update);
+    if (!stored.ok()) {
+      return done(stored.status(), false);
+    }
+    update = std::make_shared<const OwnedVerb<Configure>>(*stored);
+  }
   fetch(std::string((*update)->region), keyspace,
         [this, update, done = std::move(done)](const Status& read_status,
                                                const Region& before) mutable {
@@ -295,6 +329,9 @@ void RegionCatalog::update_settings(const SettingsUpdate& update, kv::KeyspaceId
               read_status.ok() ? check_backing(**update, before.settings, is_new) : read_status;
           if (!status.ok()) {
             return done(status, false);
+          }
+          if (is_new && needs_volatile_keyspace(**update)) {
+            return done(durable_keyspace_error(before.name), false);
           }
           Settings settings = before.settings;
           apply_update(**update, settings);
@@ -331,30 +368,35 @@ void RegionCatalog::store_settings(const Region& before, const Settings& setting
 
 void RegionCatalog::list(const ListSettings& verb, ReadMode mode, Listed done) {
   constexpr uint32_t kPageMax = 100;
-  meta_.query(
-      meta::ListObjects{ServiceId::kCache, std::string(verb.after), kPageMax}, mode,
-      [done = std::move(done)](const meta::Answer& answer, const AnswerOrigin& origin) mutable {
-        const auto* const found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
-        if (found == nullptr) {
-          done(answer.status(), origin);
-          return;
-        }
-        std::deque<Settings> all_settings;  // the page points into these
-        SettingsPage page{.more = found->more};
-        for (const meta::CatalogObject& object : found->objects) {
-          Result<Settings> settings = decode_settings(object.options);
-          if (!settings.ok()) {
-            done(settings.status(), origin);
-            return;
-          }
-          const Settings& region_settings = all_settings.emplace_back(*std::move(settings));
-          page.regions.push_back({object.name, region_settings.entries_max,
-                                  region_settings.bytes_max, region_settings.eviction,
-                                  region_settings.ttl, region_settings.backing,
-                                  region_settings.redis, region_settings.write_back});
-        }
-        done(page, origin);
-      });
+  meta_.query(meta::ListObjects{ServiceId::kCache, std::string(verb.after), kPageMax}, mode,
+              [this, done = std::move(done)](const meta::Answer& answer,
+                                             const AnswerOrigin& origin) mutable {
+                const auto* const found =
+                    answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
+                if (found == nullptr) {
+                  done(answer.status(), origin);
+                  return;
+                }
+                std::deque<Settings> all_settings;  // the page points into these
+                SettingsPage page{.more = found->more};
+                for (const meta::CatalogObject& object : found->objects) {
+                  Result<Settings> settings = decode_settings(object.options);
+                  if (!settings.ok()) {
+                    done(settings.status(), origin);
+                    return;
+                  }
+                  if (const auto keyspace = keyspaces_.resolve_locally(object.name);
+                      keyspace.has_value() && keyspaces_.is_volatile(*keyspace)) {
+                    settings->backing = BackingKind::kNone;
+                  }
+                  const Settings& region_settings = all_settings.emplace_back(*std::move(settings));
+                  page.regions.push_back({object.name, region_settings.entries_max,
+                                          region_settings.bytes_max, region_settings.eviction,
+                                          region_settings.ttl, region_settings.backing,
+                                          region_settings.redis, region_settings.write_back});
+                }
+                done(page, origin);
+              });
 }
 
 void RegionCatalog::drop(const Drop& verb, Configured done) {

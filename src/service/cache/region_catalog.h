@@ -36,6 +36,7 @@ struct Settings {
   uint64_t bytes_max = coherence::RegionOptions().bytes_max;
   coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
   Duration ttl = {};  // zero means no expiry
+  // Only regions from before format level 3 store kNone. Later ones have a volatile keyspace.
   BackingKind backing = BackingKind::kKeyspace;
   std::string redis = {};    // the address of the server
   Duration write_back = {};  // zero: write-through
@@ -117,7 +118,8 @@ class RegionCatalog {
   [[nodiscard]] Stamp now() const { return read_local_catalog().now; }
 
   // Creates or changes the region's settings. Also creates the region's keyspace if that is
-  // missing, with one partition in each group.
+  // missing: a volatile one for the backing 'none', and otherwise one with a partition in each
+  // group.
   void configure(const Configure& verb, Configured done);
   // Returns the regions that have settings. The page is valid while `done` runs.
   using Listed = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;
@@ -140,7 +142,8 @@ class RegionCatalog {
   void complete_lookups(const std::string& name, const Status& status, const Region& region);
   void cache_region(const Region& region);
   using SettingsUpdate = std::shared_ptr<const OwnedVerb<Configure>>;
-  void update_settings(const SettingsUpdate& update, kv::KeyspaceId keyspace, Configured done);
+  [[nodiscard]] bool needs_volatile_keyspace(const Configure& update) const;
+  void update_settings(SettingsUpdate update, kv::KeyspaceId keyspace, Configured done);
   // Stores `settings` if the region's current settings are still those in `before`
   // (compare-and-swap).
   void store_settings(const Region& before, const Settings& settings, Found done);

@@ -18,6 +18,7 @@ namespace {
 class UnloggedRegionsTest : public ::testing::Test {
  protected:
   UnloggedRegionsTest() {
+    cluster.level = state::kVolatileLevel - 1;  // so that the backing 'none' is that of 0.1.0
     far.set_front(front);
     far.set_backing(BackingKind::kRedis, redis);
     caches.set_front(front);

@@ -366,8 +366,9 @@ struct Configure {
       .example = R"("10m")"};
   static constexpr Rule kBacking = {
       .text =
-          "Where the values are stored: keyspace (replicated), none (only in the memory of the "
-          "nodes), or redis. Cannot change once the region has settings.",
+          "Where the values are stored: keyspace (replicated), none (a new volatile keyspace, "
+          "which is only in "
+          "memory), or redis. Cannot change once the region has settings.",
       .example = R"("redis")"};
   static constexpr Rule kRedis = {
       .max = 1'000,

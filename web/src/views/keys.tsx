@@ -24,6 +24,7 @@ interface Keyspace {
   bytes?: number
   keys_max: number | null
   bytes_max: number | null
+  volatile?: boolean
 }
 
 const types = ['string', 'list', 'hash', 'set', 'zset', 'stream']
@@ -127,7 +128,7 @@ function Tree() {
             <label>
               Keyspace{' '}
               <select value={keyspace} onChange={(event) => go(link('keys', event.currentTarget.value))}>
-                {spaces!.keyspaces.map((row) => <option key={row.name}>{row.name}</option>)}
+                {spaces!.keyspaces.map((row) => <option key={row.name} value={row.name}>{row.name}{row.volatile && ' (volatile)'}</option>)}
               </select>
             </label>
           )}
@@ -219,6 +220,10 @@ const ofKeys: Column<Row>[] = [
 ]
 
 function sentence(space: Keyspace) {
+  return space.volatile ? <>{size(space)} It is volatile: a failover or a restart deletes its keys.</> : size(space)
+}
+
+function size(space: Keyspace) {
   const full = Math.max((space.keys ?? 0) / (space.keys_max ?? Infinity), (space.bytes ?? 0) / (space.bytes_max ?? Infinity))
   const where = space.name === 'default' ? '' : ` in ${space.name}`
   const holds = `${space.keys === 1 ? 'One key' : `${count(space.keys)} keys`}${where}, ${text(bytes(space.bytes))}.`

@@ -141,9 +141,9 @@ class Client(Connected):
                 watchdog.failed(error)
             await asyncio.sleep(0.05)
 
-    async def create_keyspace(self, name: str, *, partitions: int = 1,
+    async def create_keyspace(self, name: str, *, partitions: int = 1, volatile: bool = False,
                               **quota: Unpack[Quota]) -> Dict[str, Any]:
-        return await self._ask(listings.create_keyspace(name, partitions, quota))
+        return await self._ask(listings.create_keyspace(name, partitions, volatile, quota))
 
     async def configure_keyspace(self, name: str, **quota: Unpack[Quota]) -> Dict[str, Any]:
         return await self._ask(listings.configure_keyspace(name, quota))

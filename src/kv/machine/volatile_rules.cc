@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/machine/volatile_rules.h"
+
+#include <string>
+#include <string_view>
+
+#include "kv/machine/redis_executor.h"
+#include "redis/command.h"
+#include "redis/messages.h"
+
+namespace quorate::kv {
+namespace {
+
+// Without a policy, a full cache would make the node refuse the writes of durable keyspaces too.
+constexpr std::string_view kDefaultVolatilePolicy = "allkeys-lru";
+
+const State& state_of(const AnyMachine& machine) { return *machine_cast<State>(&machine); }
+
+void add_to_batch(const Command& command, state::BatchWriter& batch) {
+  std::string body;
+  encode(command, body);
+  batch.add({.service = ServiceId::kKv, .body = body, .level = state::kVolatileLevel});
+}
+
+void copy_redis_settings(const State& durable, const State& target, KeyspaceId keyspace,
+                         state::BatchWriter& batch) {
+  std::string commands;
+  for (const std::string_view name : {redis::kPolicySetting, redis::kNotifySetting,
+                                      redis::kPopsSetting, redis::kFenceLifetimeSetting}) {
+    std::string_view value = durable.redis_setting(keyspace, name);
+    if (value.empty() && name == redis::kPolicySetting) {
+      value = kDefaultVolatilePolicy;
+    }
+    if (value != target.redis_setting(keyspace, name)) {
+      const std::string_view words[] = {"_set", name, value};
+      redis::append_command(words, commands);
+    }
+  }
+  if (!commands.empty()) {
+    add_to_batch(
+        RedisBatch{.keyspace = keyspace, .commands = commands, .level = state::kVolatileLevel},
+        batch);
+  }
+}
+
+void copy_settings(const AnyMachine& durable_machine, const AnyMachine& target_machine,
+                   state::BatchWriter& batch) {
+  const State& durable = state_of(durable_machine);
+  const State& target = state_of(target_machine);
+  for (const KeyspaceId keyspace : durable.keyspaces().volatile_keyspaces()) {
+    const KeyspaceRecord& wanted = durable.keyspaces().record(keyspace);
+    const KeyspaceRecord& current = target.keyspaces().record(keyspace);
+    if (wanted.revision != current.revision) {
+      add_to_batch(SetKeyspace{keyspace, wanted.revision, wanted.keys_max, wanted.bytes_max, true},
+                   batch);
+    }
+    if (wanted.compress_revision != current.compress_revision) {
+      add_to_batch(SetCompression{keyspace, wanted.compress_revision, wanted.compress_above},
+                   batch);
+    }
+    copy_redis_settings(durable, target, keyspace, batch);
+  }
+  for (const KeyspaceId keyspace : target.keyspaces().volatile_keyspaces()) {
+    if (!durable.is_live(keyspace)) {
+      add_to_batch(DropKeyspace{keyspace}, batch);
+    }
+  }
+}
+
+}  // namespace
+
+state::VolatileRules volatile_rules(const State::Options& options) {
+  return {.service = ServiceId::kKv,
+          .make_machine =
+              [options](uint64_t first_revision) {
+                State::Options volatile_options = options;
+                volatile_options.volatile_since = Revision(first_revision);
+                return make_machine_adapter<State>(volatile_options);
+              },
+          .count_partitions =
+              [](const AnyMachine& durable) {
+                return state_of(durable).keyspaces().volatile_keyspaces().size();
+              },
+          .settings_version =
+              [](const AnyMachine& durable) { return state_of(durable).settings_version(); },
+          .copy_settings = copy_settings};
+}
+
+}  // namespace quorate::kv

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+// Volatile groups: state that is only in the memory of a Raft group's leader, and lasts for one
+// term (docs/decisions/volatile.md).
+//
+// Each data group has a volatile group with an id of its own. A Proposer accepts that id wherever
+// it accepts the id of a Raft group. To its callers, a volatile group looks like a group whose only
+// replica is on its leader, with these differences:
+//   - every read is linearizable, whatever its ReadMode;
+//   - each new leader starts with an empty machine;
+//   - a command that may have been applied is never sent again. It fails with kUnknownOutcome,
+//     because the next leader cannot know of it, and would bring back an overwritten value.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+
+#include "base/ids.h"
+#include "base/limits.h"
+#include "state/batch.h"
+#include "state/machine.h"
+
+namespace quorate::state {
+
+inline constexpr uint8_t kVolatileLevel = 3;  // the format level that has introduced them
+
+[[nodiscard]] constexpr bool is_volatile(GroupId id) { return id.value() > limits::kGroupsMax; }
+
+// REQUIRES: `id` is a data group.
+[[nodiscard]] constexpr GroupId volatile_group_of(GroupId id) {
+  return GroupId(id.value() + limits::kGroupsMax);
+}
+
+// Returns the Raft group whose leader serves `id`. That is `id` itself, unless it is volatile.
+[[nodiscard]] constexpr GroupId raft_group_of(GroupId id) {
+  return is_volatile(id) ? GroupId(id.value() - limits::kGroupsMax) : id;
+}
+
+// Tells a node how to run the volatile groups of a service. The settings of the service's objects,
+// such as quotas, must outlast a leader, so they are in its replicated machine, `durable`.
+struct VolatileRules {
+  ServiceId service = {};
+  // Returns an empty machine. Its revisions must be larger than `first_revision`, so that no
+  // revision of an earlier leader is used again.
+  std::function<std::unique_ptr<AnyMachine>(uint64_t first_revision)> make_machine;
+  // Returns the number of objects that have a partition in the volatile group.
+  size_t (*count_partitions)(const AnyMachine& durable) = nullptr;
+  // Returns a number that changes whenever the settings of those objects may have changed.
+  uint64_t (*settings_version)(const AnyMachine& durable) = nullptr;
+  // Adds the commands that give `target`, the volatile machine, the settings of `durable`.
+  void (*copy_settings)(const AnyMachine& durable, const AnyMachine& target,
+                        BatchWriter& batch) = nullptr;
+};
+
+}  // namespace quorate::state
