@@ -19,6 +19,7 @@
 #include "programs/sim/workloads/stream_workload.h"
 #include "programs/sim/workloads/task_workload.h"
 #include "programs/sim/workloads/unlogged_cache_workload.h"
+#include "programs/sim/workloads/volatile_workload.h"
 #include "programs/sim/workloads/write_back_workload.h"
 #include "programs/sim/world/nemesis.h"
 
@@ -52,7 +53,8 @@ class Simulation {
         redis_workload_(cluster_),
         blocking_pop_workload_(cluster_),
         pubsub_workload_(cluster_),
-        queue_admin_workload_(cluster_) {
+        queue_admin_workload_(cluster_),
+        volatile_workload_(cluster_) {
     world_.set_after_event([this](IncarnationId incarnation) { after_event(incarnation); });
   }
   ~Simulation() {
@@ -224,7 +226,8 @@ class Simulation {
   BlockingPopWorkload blocking_pop_workload_;
   PubSubWorkload pubsub_workload_;
   QueueAdminWorkload queue_admin_workload_;
-  const ActiveWorkload workloads_[13] = {
+  VolatileWorkload volatile_workload_;
+  const ActiveWorkload workloads_[14] = {
       {register_workload_, "does not answer"},
       {lock_workload_, "does not release its locks"},
       {queue_workload_, "does not empty its queues"},
@@ -237,7 +240,8 @@ class Simulation {
       {redis_workload_, "does not respond to its Redis clients"},
       {blocking_pop_workload_, "does not deliver every pushed job to a blocking pop"},
       {pubsub_workload_, "does not notify its Redis clients"},
-      {queue_admin_workload_, "does not respond to the administrator"}};
+      {queue_admin_workload_, "does not respond to the administrator"},
+      {volatile_workload_, "does not serve its volatile keyspaces"}};
   std::string failure_;
 };
 

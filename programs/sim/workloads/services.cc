@@ -3,9 +3,11 @@
 
 #include "coherence/state.h"
 #include "kv/machine/state.h"
+#include "kv/machine/volatile_rules.h"
 #include "meta/state.h"
 #include "programs/sim/workloads/queue_admin_workload.h"
 #include "programs/sim/workloads/redis_connection.h"
+#include "programs/sim/workloads/volatile_workload.h"
 #include "redis/lua/lua.h"
 #include "service/cache/caches.h"
 #include "service/cache/kv_rule.h"
@@ -52,9 +54,9 @@ constexpr ServiceDefinition kSimulatedServices[] = {
            registry.add(state::ServiceId::kCache,
                         [] { return state::make_machine_adapter<coherence::State>(); });
          },
-     .add_caching_rules =
-         [](coherence::CachingRules& rules) {
-           rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
+     .add_rules =
+         [](node::Options& options) {
+           options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
          }},
     {.is_used =
          [](const SimulationPlan& plan) { return plan.lock_clients + plan.index_clients != 0; },
@@ -76,6 +78,12 @@ constexpr ServiceDefinition kSimulatedServices[] = {
      .open_frontend = open_redis_frontend},
     {.is_used = [](const SimulationPlan& plan) { return plan.kv_clients != 0; },
      .open_frontend = open_frontend<KvFrontend>},
+    {.is_used = [](const SimulationPlan& plan) { return plan.volatile_clients != 0; },
+     .open_frontend = open_frontend<VolatileFrontend>,
+     .add_rules =
+         [](node::Options& options) {
+           options.volatile_rules = kv::volatile_rules({.make_interpreter = redis::make_lua});
+         }},
     {.is_used = [](const SimulationPlan& plan) { return plan.write_back_clients != 0; },
      .register_machine =
          [](const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {

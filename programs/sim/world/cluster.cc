@@ -130,8 +130,8 @@ node::Options Cluster::options_of(NodeId id, uint64_t start_number) const {
   }
   options.yield_points_per_turn = static_cast<uint32_t>(1 + (start_number + id.value()) % 3);
   for (const ServiceDefinition& service : services_) {
-    if (service.add_caching_rules != nullptr && service.is_used(plan_)) {
-      service.add_caching_rules(options.cache.rules);
+    if (service.add_rules != nullptr && service.is_used(plan_)) {
+      service.add_rules(options);
     }
   }
   options.seed = mix64(start_number * 1000 + id.value());

@@ -69,8 +69,8 @@ struct ServiceDefinition {
                            state::Registry& registry) = nullptr;
   // Creates the frontend for one process. Null if the service needs none.
   std::unique_ptr<Frontend> (*open_frontend)(const Frontend::Dependencies& deps) = nullptr;
-  // Registers the rule that says which responses of the service may be cached. Null if none may be.
-  void (*add_caching_rules)(coherence::CachingRules& rules) = nullptr;
+  // Gives the node the rules of the service, such as those for caching. Null if it has none.
+  void (*add_rules)(node::Options& options) = nullptr;
 };
 using ServiceDefinitions = std::span<const ServiceDefinition>;
 

@@ -51,6 +51,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"cached_percent", &plan.cached_percent},
       {"cache_lines", &plan.cache_capacity},
       {"unlogged_clients", &plan.unlogged_clients},
+      {"volatile_clients", &plan.volatile_clients},
       {"write_back_clients", &plan.write_back_clients},
       {"idle_percent", &plan.idle_percent},
       {"lock_clients", &plan.lock_clients},

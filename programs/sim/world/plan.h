@@ -60,6 +60,7 @@ struct SimulationPlan {
   uint64_t idle_percent = 0;          // share of the time in which all clients are idle
   // The number of clients for each workload in workloads/. Zero disables the workload.
   uint64_t unlogged_clients = 0;  // needs cached_percent
+  uint64_t volatile_clients = 0;
   uint64_t write_back_clients = 0;
   uint64_t lock_clients = 0;
   uint64_t lock_domains = 3;

@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/volatile_workload.h"
+
+#include <algorithm>
+
+#include "coherence/home_store.h"
+#include "node/node.h"
+#include "redis/command.h"
+#include "state/slots.h"
+
+namespace quorate::sim {
+namespace {
+
+constexpr Duration kOperationTimeout = Duration::seconds(3);
+constexpr std::string_view kSetScript = "return redis.call('set', KEYS[1], ARGV[1])";
+
+// The other workloads use the keyspaces with small numbers.
+kv::KeyspaceId volatile_keyspace_of(uint32_t group) { return kv::KeyspaceId(100 + group); }
+
+std::string volatile_key_name(size_t key) { return "page-" + std::to_string(key); }
+
+bool may_be_deleted(size_t key) { return key % 3 == 0; }
+
+uint64_t epoch_start(uint64_t revision) {
+  return coherence::first_number_of(coherence::term_of_number(revision));
+}
+
+}  // namespace
+
+VolatileFrontend::VolatileFrontend(node::Node& node) : caching_proposer_(node), api_(node) {
+  caching_proposer_.set_front(node.cache());
+  api_.set_caching_proposer(caching_proposer_);
+  for (uint32_t group = 1; group <= node.groups(); ++group) {
+    api_.set_partitions(volatile_keyspace_of(group), {state::volatile_group_of(GroupId(group))});
+  }
+}
+
+VolatileWorkload::VolatileWorkload(Cluster& cluster)
+    : Workload(cluster, cluster.plan().volatile_clients), steps_(cluster.plan().volatile_clients) {}
+
+void VolatileWorkload::start() {
+  for (uint32_t client = 0; client < steps_.size(); ++client) {
+    schedule_next(client);
+  }
+}
+
+void VolatileWorkload::schedule_next(uint32_t client) {
+  world_.schedule_after(think_time(), [this, client, step = ++steps_[client]] {
+    if (steps_[client] == step && !stopped_) {
+      begin_operation(client);
+    }
+  });
+}
+
+// The request runs inside the node's process, so it waits while the node is paused. The model is
+// read only then, so that a paused leader gets requests that began after its successor's.
+void VolatileWorkload::begin_operation(uint32_t client) {
+  const NodeId id = cluster_.random_entry_node(prng_);
+  if (!cluster_.is_running(id)) {
+    return schedule_next(client);
+  }
+  const uint64_t step = ++steps_[client];
+  world_.schedule_after(kOperationTimeout, [this, client, step] {
+    finish({client, step}, Status(Code::kTimeout, "the node has not responded"));
+  });
+  world_.schedule_after(cluster_.incarnation(id), Duration(), [this, client, step, id] {
+    if (!cluster_.is_alive(id)) {
+      return;
+    }
+    const auto group = static_cast<uint32_t>(1 + prng_.below(cluster_.plan().groups));
+    Partition& partition = partitions_[group];
+    partition.keys.resize(cluster_.plan().keys);
+    const size_t key = prng_.below(partition.keys.size());
+    const Operation operation{client,
+                              step,
+                              group,
+                              key,
+                              partition.keys[key].newest,
+                              std::max(partition.floor, partition.keys[key].floor)};
+    kv::Api& api = cluster_.frontend<VolatileFrontend>(id)->api();
+    if (!partition.is_created) {
+      create_keyspace(operation, api);
+    } else if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
+      get(operation, api);
+    } else if (may_be_deleted(key) && prng_.bernoulli(1, 3)) {
+      remove(operation, api);
+    } else if (prng_.bernoulli(1, 4)) {
+      put_by_script(operation, api);
+    } else {
+      put(operation, api);
+    }
+  });
+}
+
+kv::WriteOptions VolatileWorkload::write_options() const {
+  return {.session = state::kOwnSession, .timeout = kOperationTimeout};
+}
+
+void VolatileWorkload::create_keyspace(const Operation& operation, kv::Api& api) {
+  const kv::SetKeyspace command{
+      .keyspace = volatile_keyspace_of(operation.group), .revision = 1, .is_volatile = true};
+  api.send_control(GroupId(operation.group), command, {},
+                   [this, operation](const Result<kv::AdminResult>& result, const auto&) {
+                     partitions_[operation.group].is_created |= result.ok();
+                     finish(operation, result.status());
+                   });
+}
+
+void VolatileWorkload::put(const Operation& operation, kv::Api& api) {
+  const std::string value = std::to_string(++last_value_);
+  api.write(kv::Put{volatile_keyspace_of(operation.group), volatile_key_name(operation.key), value},
+            write_options(),
+            [this, operation, value](const Result<kv::PutResult>& result, const auto&) {
+              if (result.ok()) {
+                world_.count("volatile_written");
+                on_value(operation, value, result->revision);
+              }
+              finish(operation, result.status());
+            });
+}
+
+void VolatileWorkload::put_by_script(const Operation& operation, kv::Api& api) {
+  const std::string value = std::to_string(++last_value_);
+  const std::string key = volatile_key_name(operation.key);
+  const std::string_view words[] = {"eval", kSetScript, "1", key, value};
+  std::string commands;
+  redis::append_command(words, commands);
+  const kv::KeyspaceId keyspace = volatile_keyspace_of(operation.group);
+  const kv::RedisBatch batch{.is_speculative = true,
+                             .keyspace = keyspace,
+                             .commands = commands,
+                             .access = api.access_of(nullptr, keyspace, 0, true)};
+  api.run(api.only_group_of(keyspace), batch, write_options(),
+          [this, operation, value](const Result<kv::RedisBatchResult>& result, const auto&) {
+            if (result.ok() && result->replies == "+OK\r\n") {
+              world_.count("volatile_scripted");
+              on_value(operation, value, result->revision);
+            }
+            finish(operation, result.status());
+          });
+}
+
+void VolatileWorkload::remove(const Operation& operation, kv::Api& api) {
+  api.write(kv::Delete{volatile_keyspace_of(operation.group), volatile_key_name(operation.key)},
+            write_options(),
+            [this, operation](const Result<kv::DeleteResult>& result, const auto&) {
+              if (result.ok()) {
+                on_missing(operation);
+              }
+              finish(operation, result.status());
+            });
+}
+
+void VolatileWorkload::get(const Operation& operation, kv::Api& api) {
+  const kv::KeyspaceId keyspace = volatile_keyspace_of(operation.group);
+  api.set_local_reads(keyspace, prng_.bernoulli(cluster_.plan().cached_percent, 100));
+  // Even a read that would accept stale data must not get any.
+  const state::ReadMode mode{
+      prng_.bernoulli(1, 8) ? state::Consistency::kEventual : state::Consistency::kLinearizable,
+      {}};
+  api.get({keyspace, volatile_key_name(operation.key)},
+          {.mode = mode, .timeout = cluster_.plan().attempt_timeout},
+          [this, operation](const Result<kv::GetResult>& result, const auto&) {
+            if (result.ok()) {
+              world_.count("volatile_read");
+              on_value(operation, result->item.value, result->item.modified);
+            } else if (result.status().code() == Code::kNotFound) {
+              on_missing(operation);
+            }
+            finish(operation, result.status());
+          });
+}
+
+void VolatileWorkload::on_value(const Operation& operation, std::string_view value,
+                                Revision revision) {
+  const auto describe = [&](uint64_t number) {
+    return "the value " + std::string(value) + " of " + volatile_key_name(operation.key) +
+           " in the volatile group " + std::to_string(operation.group) + " has the revision " +
+           std::to_string(revision.value()) + ", compared with " + std::to_string(number);
+  };
+  if (revision.value() < operation.floor) {
+    report_violation("stale: " + describe(operation.floor));
+  }
+  if (const Revision first = revisions_.emplace(value, revision).first->second; first != revision) {
+    report_violation("applied twice: " + describe(first.value()));
+  }
+  Partition& partition = partitions_[operation.group];
+  Key& key = partition.keys[operation.key];
+  key.newest = std::max(key.newest, revision.value());
+  key.floor = std::max(key.floor, revision.value());
+  partition.floor = std::max(partition.floor, epoch_start(revision.value()));
+}
+
+void VolatileWorkload::on_missing(const Operation& operation) {
+  Partition& partition = partitions_[operation.group];
+  Key& key = partition.keys[operation.key];
+  key.floor = std::max(key.floor, operation.newest + 1);
+  if (!may_be_deleted(operation.key) && operation.newest != 0) {
+    world_.count("volatile_emptied");
+    partition.floor = std::max(partition.floor,
+                               epoch_start(operation.newest + coherence::first_number_of(Term(1))));
+  }
+}
+
+void VolatileWorkload::finish(const Operation& operation, const Status& status) {
+  if (status.code() == Code::kUnknownOutcome) {
+    world_.count("volatile_in_doubt");
+  }
+  if (steps_[operation.client] == operation.step) {
+    schedule_next(operation.client);
+  }
+}
+
+}  // namespace quorate::sim
