@@ -67,7 +67,7 @@ def run_commands(cluster, directory, page, first=""):
 # machines or never finish are marked as text.
 @pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
                                   "observability", "queues", "redis", "../operations/failures",
-                                  "../originals-details", "switching"])
+                                  "../originals-details", "switching", "volatile"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
     (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
     (tmp_path / "backup.sh").chmod(0o700)

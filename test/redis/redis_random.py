@@ -228,7 +228,7 @@ def version_at(port):
 # ---- the comparison -----------------------------------------------------------------------------
 
 class Comparison:
-    def __init__(self, ports, seed, names=None, with_events=True):
+    def __init__(self, ports, seed, names=None, with_events=True, keyspace=None):
         """`ports` has the ports of Quorate and of Redis. Both servers are flushed."""
         families, self.contents = load_families(version_at(ports[1]))
         self.families = [families[name] for name in names or families]
@@ -237,6 +237,8 @@ class Comparison:
         self.listeners = [Connection(port) for port in ports if with_events]
         self.past = collections.deque(maxlen=20_000)
         self.compared = 0
+        for ours in self.servers[:1] + self.listeners[:1] if keyspace else []:
+            assert ours.ask(f"KV.USE {keyspace}") == "+OK"
         for server in self.servers:
             assert server.ask("FLUSHALL") == "+OK"
         for listener in self.listeners:

@@ -177,6 +177,8 @@ class Upgrades:
         for node in self.nodes:
             node.binary = self.old
         cluster.start()
+        run_all(self.nodes[0].resp, [line.split() for line in (
+            b"CACHE.SET drafts BACKING none", b"KV.USE drafts", b"SET key durable")])
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
 
     def restart(self, node, binary, kills):
@@ -193,6 +195,7 @@ class Upgrades:
         for node in random.sample(self.nodes, len(self.nodes)):
             self.restart(node, binary, kills=random.random() < 0.5)
             self.check_new_commands_are_refused()
+            self.check_old_region()
             if random.random() < 0.3:
                 victim = random.choice(self.nodes)
                 self.restart(victim, victim.binary, kills=True)
@@ -208,6 +211,16 @@ class Upgrades:
             for reply in map(str, try_new_commands(node)):
                 assert reply.startswith("-ERR"), reply
                 assert (FINALIZE in reply) == (node.binary == self.new), reply
+
+    def check_old_region(self):
+        """A region with the backing `none` of the baseline is apart from its durable keyspace."""
+        for node in self.nodes:
+            value = uuid.uuid4().hex.encode()
+            replies = run_all(node.resp, [line.split() for line in (
+                b"CACHE.PUT drafts key " + value, b"CACHE.GET drafts key", b"KV.USE drafts",
+                b"GET key")])
+            # A change of leader may have lost the cached value.
+            assert parsed(replies[1]) in (value, None) and parsed(replies[3]) == b"durable", replies
 
     def upgrade_for_good(self):
         first, last = self.nodes[0], self.nodes[-1]
@@ -225,6 +238,7 @@ class Upgrades:
                               else "the new level is not active")
             replies = try_new_commands(node)
             assert replies == [reply for _, reply in NEW_COMMANDS.values()], replies
+        self.check_old_region()
         self.check_refused_downgrade(last)
 
     def check_refused_downgrade(self, node):
