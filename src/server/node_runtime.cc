@@ -152,6 +152,19 @@ void log_recovery_notes(node::Node& node, const Logger& log) {
   }
 }
 
+// Looks at the catalogue directly, so that the polling does not count as a read.
+bool default_has_local_reads(const meta::State* catalogue) {
+  const std::optional<meta::CatalogObject> object =
+      catalogue == nullptr
+          ? std::nullopt
+          : catalogue->object(state::ServiceId::kKv, std::string(kv::kDefaultKeyspace));
+  if (!object.has_value()) {
+    return false;
+  }
+  const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object->options);
+  return settings.ok() && settings->has_local_reads;
+}
+
 }  // namespace
 
 node::Options node_options(const Config& config) {
@@ -692,7 +705,9 @@ void NodeRuntime::poll_health() {
   if (ready) {
     provisioner_->poll(now);
   }
-  keyspaces_->refresh_default();
+  if (default_has_local_reads(node_->meta_state()) != kv_->has_local_reads(kv::KeyspaceId())) {
+    keyspaces_->refresh_default();
+  }
   poll_memory(now);
   disk_monitor_->poll(now);
   backups_->poll(now,
