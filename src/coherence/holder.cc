@@ -154,10 +154,12 @@ CacheHolder::FillResult CacheHolder::on_fill(RequestId id, NodeId home, const Fi
   // Concurrent readers of a key share one request to the leader. For a reader that arrived after
   // the request was sent, the response may be stale: a write may have completed in between. Such a
   // reader must retry, unless the response is now validly cached, which proves that it is still
-  // current (rule 16 in docs/internals/cache.md).
+  // current (rule 16 in docs/internals/cache.md). The line may be from a later request, so the
+  // responses must be compared.
   const auto line = lines_.find(request.line);
-  const bool has_current_line =
-      line != lines_.end() && is_servable(line->second, now) && line->second.query == request.query;
+  const bool has_current_line = line != lines_.end() && is_servable(line->second, now) &&
+                                line->second.query == request.query &&
+                                line->second.answer == answer;
   FillResult result;
   for (const ReaderId reader : request.readers) {
     if (reader <= request.newest_reader || has_current_line ||

@@ -109,6 +109,22 @@ std::string act(OneLine& line, const std::string& event) {
   return "";
 }
 
+TEST(cache_holder, a_line_from_a_later_request_does_not_make_an_earlier_response_current) {
+  OneLine line('I');
+  CacheHolder& holder = line.holder;
+  const CacheHolder::LineQuery query{kGroup, kLine, 0, "query"};
+  const FillHeader fill{.is_cacheable = true, .session = kSession};
+  const CacheHolder::RequestId earlier = holder.register_miss(query, 1, line.now).request;
+  EXPECT_FALSE(holder.register_miss(query, 3, line.now).is_new);
+  const CacheHolder::Miss later = holder.register_miss(query, 2, line.now);  // it has waited
+  ASSERT_TRUE(later.is_new);
+  (void)holder.on_fill(later.request, kHome, fill, "new", line.now);
+  ASSERT_TRUE(holder.is_cached(kLine, line.now));
+  const CacheHolder::FillResult result = holder.on_fill(earlier, kHome, fill, "old", line.now);
+  EXPECT_EQ(result.served, std::vector<CacheHolder::ReaderId>{1});
+  EXPECT_EQ(result.to_retry, std::vector<CacheHolder::ReaderId>{3});
+}
+
 TEST(cache_holder, each_cache_event_causes_the_expected_action_and_state_transition) {
   constexpr Cell kTable[] = {
       {'I', "read", "get", 'W'},
