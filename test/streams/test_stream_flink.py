@@ -453,6 +453,22 @@ def test_a_slow_partition_loses_no_rows_and_status_explains_the_wait(site):
 
 
 @pytest.mark.soak
+def test_status_says_that_a_job_waits_for_slots_and_a_rescale_starts_it(site):
+    name = new_topic(site, [{"n": 7}])
+    site.broker.create(f"{name}_out")
+    submit(site.cluster, site.directory, name, f"""
+      CREATE TABLE {name} (n INT) WITH ({site.topic});
+      CREATE MATERIALIZED VIEW {name}_out WITH ({site.topic}, key = 'n')
+        AS SELECT n, count(*) FROM {name} GROUP BY n;""",
+           "--runner", site.runner, "--parallel", str(site.flink.slots + 1))
+    assert "free task slots" in site.wait(name, lambda: status(site.cluster, name).get("error"))
+    assert quorate(site.cluster, "rescale", name, "2").returncode == 0
+    assert site.wait(name, lambda: site.rows(f"{name}_out")) == {"7": (7, 1)}
+    assert site.wait(name, lambda: not status(site.cluster, name).get("error"))
+    site.cancel(name)
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize("seconds, total", [(1, 2), (3600, 3)])
 def test_a_running_sum_resets_when_its_state_ttl_expires(site, seconds, total):
     name = f"ttl{seconds}"

@@ -156,7 +156,12 @@ FlinkClient::FlinkClient(const std::string& gateway) : gateway_(endpoint_of(gate
 Result<std::unique_ptr<FlinkClient>> FlinkClient::connect(const RunnerOptions& runner) {
   std::unique_ptr<FlinkClient> flink(new FlinkClient(runner.gateway));
   const auto session = flink->open_session({});
-  RETURN_IF_ERROR(session);
+  if (!session.ok()) {
+    return Status(
+        session.status().code(),
+        session.status().message() +
+            "\nThe URL of --runner must be that of Flink's SQL gateway, whose usual port is 8083");
+  }
   const auto settings = call_api(flink->gateway_, "GET", *session);
   (void)call_api(flink->gateway_, "DELETE", *session);
   RETURN_IF_ERROR(settings);
@@ -251,7 +256,8 @@ Result<std::vector<FlinkJobStatus>> FlinkClient::jobs() {
   RETURN_IF_ERROR(overview);
   std::vector<FlinkJobStatus> jobs;
   for (const json::value& job : list_at(*overview, "/jobs")) {
-    jobs.push_back({text_at(job, "/jid"), text_at(job, "/name"), text_at(job, "/state")});
+    jobs.push_back({text_at(job, "/jid"), text_at(job, "/name"), text_at(job, "/state"),
+                    count_at(job, "/tasks/scheduled") > 0});
   }
   return jobs;
 }

@@ -29,7 +29,8 @@ struct RunnerOptions {
 struct FlinkJobStatus {
   std::string id;
   std::string name;
-  std::string state;  // RUNNING, FINISHED, FAILED, CANCELED and others
+  std::string state;             // RUNNING, FINISHED, FAILED, CANCELED and others
+  bool waits_for_slots = false;  // Flink calls such a job RUNNING
   [[nodiscard]] bool has_ended() const {
     return state == "FINISHED" || state == "FAILED" || state == "CANCELED";
   }

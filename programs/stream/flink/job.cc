@@ -96,6 +96,8 @@ class FlinkAttempt {
            run_.key.parallel == assignment_.parallel;
   }
   [[nodiscard]] std::optional<FlinkRunKey> key_of(const FlinkJobStatus& job) const;
+  // Returns the last error, or the reason why the run makes no progress. It is usually empty.
+  [[nodiscard]] std::string status_message() const;
   [[nodiscard]] Status connect_to_flink();
   [[nodiscard]] Status ensure_current_run();
   [[nodiscard]] Status adopt_unrecorded_run();
@@ -362,8 +364,8 @@ Status FlinkAttempt::poll() {
       RETURN_IF_ERROR(flink_->cancel(other.id));
     }
   }
+  const auto before = std::pair(checkpoint_.number, status_message());
   job_status_ = *job;
-  const auto before = std::pair(checkpoint_.number, error_);
   RETURN_IF_ERROR(read_progress());
   if (checkpoint_.number != 0) {
     run_.path = checkpoint_.path;
@@ -375,7 +377,7 @@ Status FlinkAttempt::poll() {
     run_.path = run_.marks = "";  // Flink deletes the state of a job that has read all its input
     run_.was_stopped = false;
   }
-  if (!run_.has_ended && before == std::pair(checkpoint_.number, error_)) {
+  if (!run_.has_ended && before == std::pair(checkpoint_.number, status_message())) {
     return Status::success();
   }
   return record();
@@ -423,17 +425,26 @@ Status FlinkAttempt::record_lost_run() {
   return record();
 }
 
+std::string FlinkAttempt::status_message() const {
+  if (!error_.empty()) {
+    return "the last error in Flink: " + error_;
+  }
+  if (job_status_.waits_for_slots) {
+    return "the job waits for free task slots in Flink, and needs " +
+           std::to_string(run_.key.parallel) +
+           ". Add task managers, cancel other jobs, or use 'quorate stream rescale'";
+  }
+  if (metrics_.lacks_watermark && metrics_.rows > 0 && !job_status_.has_ended()) {
+    return "event time has not started in Flink: it waits for a row from every partition, and for "
+           "a partition in every subtask. Lower --parallel, or give the source the option 'idle'";
+  }
+  return "";
+}
+
 Status FlinkAttempt::record() {
   const std::string state = verb::encode_record(run_);
   const std::string url = flink_->web_ui_url(job_status_);
-  std::string error;
-  if (!error_.empty()) {
-    error = "the last error in Flink: " + error_;
-  } else if (metrics_.lacks_watermark && metrics_.rows > 0 && !job_status_.has_ended()) {
-    error =
-        "event time has not started in Flink: it waits for a row from every partition, and for a "
-        "partition in every subtask. Lower --parallel, or give the source the option 'idle'";
-  }
+  const std::string error = status_message();
   const auto elapsed = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
   const verbs::CommitCheckpoint commit = {
       .worker = assignment_.worker.name,

@@ -132,7 +132,7 @@ class FlinkTranslation {
     if (query.plan.flink.is_updating && !query.plan.is_updating()) {
       return unsupported(
           "this query: it should emit only final rows, but Flink would write rows and retract them "
-          "later");
+          "later, as it does for a GROUP BY without a window");
     }
     const kernel::ConnectorTable& table = *tables_.at(query.target);
     const auto sink = define_sink(engine_, table, job_, query.plan);

@@ -1370,7 +1370,9 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& op) {
   const bool is_scalar = is_correlated && type == JoinType::SINGLE && has_one_match(op);
   if (!is_existence_join(type) && !is_scalar &&
       (is_correlated || type == JoinType::SINGLE || !kTypes.contains(type))) {
-    throw_unsupported_in_flink("a correlated subquery other than EXISTS, IN and an aggregate");
+    throw_unsupported_in_flink(
+        "a correlated subquery other than EXISTS, IN and an aggregate, or a lateral join. "
+        "Instead of 'FROM t, unnest(list)', write 'SELECT unnest(list) FROM t'");
   }
   FlinkRelation left = input_of(op, 0);
   if (is_correlated) {
