@@ -10,7 +10,7 @@ import time
 import pytest
 import redis
 
-from cluster import STEADY, Cluster
+from cluster import IS_SANITIZED, STEADY, Cluster
 from test_bombs import most_resident, resident
 
 SECONDS_MAX = 10
@@ -54,7 +54,7 @@ def measured(node, name, timed=True):
     extra = most_resident(node) - bytes_before
     print(f"\n{name}: {seconds:.2f} s of processor time in {time.monotonic() - begun:.2f} s, "
           f"at most {extra >> 20} MiB more memory")
-    assert extra < EXTRA_BYTES_MAX
+    assert IS_SANITIZED or extra < EXTRA_BYTES_MAX  # shadow memory can triple the resident size
     assert not timed or seconds < SECONDS_MAX
 
 
