@@ -26,6 +26,9 @@ from valkey import processor_seconds  # noqa: E402
 
 WORDS = [b"red", b"green", b"yellow", b"purple", b"orange", b"silver", b"black", b"white"]
 SETTLED_SECONDS = 3
+# docs/guide/sizing.md promises this for a million keys. The ratio to Redis has no limit, because it
+# depends on how long before the crash each server happened to take a snapshot.
+REPLAY_SECONDS_MAX = 10
 
 
 def command(*words):
@@ -105,10 +108,10 @@ def settled_bytes(server):
 
 
 @contextlib.contextmanager
-def both_servers():
+def both_servers(*redis_settings):
     with tempfile.TemporaryDirectory() as directory, \
             Cluster(pathlib.Path(directory) / "cluster", count=1) as cluster:
-        peer = RedisProcess(directory, ['save ""'])
+        peer = RedisProcess(directory, ['save ""', *redis_settings])
         try:
             yield cluster.start().running()[0], peer
         finally:
@@ -156,23 +159,31 @@ def mixed_keys(count):
     return b"".join(command(*makers[n % len(makers)](n)) for n in range(count))
 
 
-def restart(count):
+def restart(count, from_snapshot):
     """Returns the processor seconds of a start with `count` keys, of Quorate and of Redis.
 
-    The node is killed, and restores whichever snapshot and log it has. Redis reads an RDB file."""
+    Either both servers write a snapshot before they are killed, or both recover from the last
+    automatic snapshot and the log after it. Redis then needs its append-only file."""
     request = mixed_keys(count)
-    with both_servers() as servers:
-        seconds = []
-        for server in servers:
+    with both_servers(f"appendonly {'no' if from_snapshot else 'yes'}") as (node, peer):
+        for server in node, peer:
             send_all(server.resp, request)
-            if isinstance(server, RedisProcess):
-                connect(server.resp).save()
+        if from_snapshot:
+            subprocess.run(snapshot_command(node), check=True, capture_output=True)
+            connect(peer.resp).save()
+        seconds = []
+        for server in node, peer:
             settled_bytes(server)
             server.kill()
             server.start()
             wait(lambda it=server: connect(it.resp).dbsize() == count, "keys are missing")
             seconds.append(processor_seconds(server))
     return seconds
+
+
+def snapshot_command(node):
+    """A backup makes the node write a snapshot."""
+    return [BINARY, "backup", "/dev/null", "--node", f"127.0.0.1:{node.http}"]
 
 
 def pauses_during(port, work):
@@ -199,9 +210,7 @@ def fill_one_node(gigabytes):
             send_all(node.resp, b"".join(template % n for n in range(count, count + 200_000)))
             count += 200_000
         print(f"{count} keys; resident: {settled_bytes(node) / 1e9:.2f} GB", flush=True)
-        # A backup makes the node write a snapshot.
-        with subprocess.Popen([BINARY, "backup", "/dev/null", "--node",
-                               f"127.0.0.1:{node.http}"]) as backup:
+        with subprocess.Popen(snapshot_command(node)) as backup:
             pauses = pauses_during(node.resp, backup.wait)
         print(f"a bystander's writes during a snapshot: p99 {pauses[len(pauses) * 99 // 100]:.3f} "
               f"s, longest {pauses[-1]:.3f} s", flush=True)
@@ -247,10 +256,14 @@ def main():
         ours, theirs = fragment(500_000 // divisor)
         misses += ours > 3
         print(f"{name:34}{ours:9.1f}{theirs:14.1f}{'':7}{3:7}")
-    if is_chosen(name := "seconds of a restart, 1M keys"):
-        ours, theirs = restart(10**6 // divisor)
+    if is_chosen(name := "restart from a snapshot, seconds"):
+        ours, theirs = restart(10**6 // divisor, from_snapshot=True)
         misses += ours / theirs > 1.3
         print(f"{name:34}{ours:9.2f}{theirs:14.2f}{ours / theirs:7.2f}{1.3:7}")
+    if is_chosen(name := "restart after a crash, seconds"):
+        ours, theirs = restart(10**6 // divisor, from_snapshot=False)
+        misses += ours > REPLAY_SECONDS_MAX
+        print(f"{name:34}{ours:9.2f}{theirs:14.2f}{ours / theirs:7.2f}{REPLAY_SECONDS_MAX:5} s")
     if options.json:
         options.json.write_text(json.dumps(figures))
     return 1 if misses and not options.quick else 0
