@@ -39,21 +39,27 @@ class Connection:
     CALLS_MAX = 50
     TRANSIENT = ("CLUSTERDOWN", "BUSY", "TIMEOUT", "UNKNOWN")
 
-    def __init__(self, nodes, home, **credentials):
-        options = {**OPTIONS, "socket_timeout": 2, **credentials}
+    def __init__(self, nodes, home, keyspace=None, **credentials):
+        def select_keyspace(link):
+            link.on_connect()
+            link.send_command("KV.USE", keyspace)
+            link.read_response()
+        options = {**OPTIONS, "socket_timeout": 2, **credentials,
+                   "redis_connect_func": select_keyspace if keyspace else None}
         self._links = [(redis.SSLConnection if credentials else redis.Connection)(
             host=node.client_host, port=node.resp, **options) for node in nodes]
         self._home = self._current = home % len(nodes)
         self._calls = 0
 
     def call(self, *command):
-        return self._retry(lambda _: command)
+        return self.retry(lambda _: command)
 
     def once(self, *command, prefix=()):
         key = uuid.uuid4().hex
-        return self._retry(lambda age: (*prefix, "ONCE", key, "AGE", int(age * 1000), *command))
+        return self.retry(lambda age: (*prefix, "ONCE", key, "AGE", int(age * 1000), *command))
 
-    def _retry(self, command_at):
+    def retry(self, command_at):
+        """`command_at` gets the seconds since the first attempt, and returns the command."""
         self._calls += 1
         if self._calls % self.CALLS_MAX == 0:
             self._move_to(self._home)
@@ -219,6 +225,47 @@ class Cache(Workload):
         key = f"cached:{number % self.KEYS}"
         for reader in readers:
             expect(key, reader.call("CACHE.GET", "default", key), b"%d" % number)
+
+
+class VolatileKeys(Workload):
+    """A volatile keyspace with local reads may lose a value, but must never return an old one.
+
+    A new leader forgets the idempotency keys, so each attempt writes a value of its own. An attempt
+    without a response may take effect at any later time."""
+    CREATE = ("keyspace", "create", "pages", "--volatile", "--local-reads", "on")
+    KEYS, VALUE_BYTES = 50, 16 << 10
+
+    def __init__(self, connections):
+        super().__init__("volatile keys")
+        self.connections = connections
+        self.acknowledged, self.unacknowledged = {}, collections.defaultdict(list)
+
+    def execute(self, number):
+        key = f"page:{number % self.KEYS}"
+
+        def attempt(_):
+            self.unacknowledged[key].append(random.randbytes(self.VALUE_BYTES))
+            return "SET", key, self.unacknowledged[key][-1]
+
+        self._read_everywhere(key)
+        # A keyspace that lost every value would stall this loop, which fails the run.
+        while True:
+            self.timed(self.connections[number % len(self.connections)].retry, attempt)
+            self.acknowledged[key] = self.unacknowledged[key].pop()
+            if all(self._read_everywhere(key)):
+                return
+
+    def check_stored(self, connection):
+        for key in self.acknowledged:
+            self._checked(key, connection.call("CACHE.GET", "pages", key))
+
+    def _read_everywhere(self, key):
+        return [self._checked(key, each.call("GET", key)) for each in self.connections]
+
+    def _checked(self, key, value):
+        if value is not None and value not in self.unacknowledged[key]:
+            expect(key, value, self.acknowledged.get(key))
+        return value
 
 
 class StreamJob(Workload):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Judges the journal of ./dev verify endurance, and writes the report and its plot."""
 import collections
+import itertools
 import math
 
 from verify_report import new_figure, replace_section, table
@@ -74,6 +75,15 @@ class Report:
                 f"{len(self.events['fault'])} faults, and the nodes' peaks grew by "
                 f"at most {GROWTH_PERCENT_MAX} %.**")
 
+    def slowest_write_between_faults(self):
+        """Leaves out the writes that may have overlapped a fault or the recovery from it. A write
+        has ended between its sample and the previous one."""
+        outages = self._outages()
+        return max((millis for previous, sample in itertools.pairwise(self.samples)
+                    for values in sample["latencies"].values() for millis in values
+                    if not any(begin <= sample["at"] and previous["at"] - millis / 1000 <= end
+                               for _, begin, end in outages)), default=0)
+
     def write(self, directory):
         text = "# Report of ./dev verify endurance\n\n" + self.text("endurance.svg")
         (directory / "report.md").write_text(text)
@@ -89,6 +99,7 @@ class Report:
             self.verdict() + "\n",
             f"- Command: `./dev verify endurance --minutes {plan['minutes']:g}`, on {plan['date']}",
             f"- Server: {plan['server']}", f"- Machine: {plan['machine']}",
+            f"- Slowest write between faults: {self.slowest_write_between_faults():,.0f} ms",
             f"- Checked: {'; '.join(each['text'] for each in self.events['checked']) or '-'}\n",
             f"![Latency, memory, disk and descriptors over time]({image})\n",
             self._resources(), self._workloads(), self._faults()])

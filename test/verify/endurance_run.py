@@ -20,12 +20,12 @@ import time
 import traceback
 
 from cluster import BINARY, Cluster
-from endurance_clients import STALLED_AFTER, Cache, Connection, Keys, Locks, Queue, StreamJob
+from endurance_clients import (STALLED_AFTER, Cache, Connection, Keys, Locks, Queue, StreamJob,
+                               VolatileKeys)
 from network import Network, inside
 from redis_servers import ROOT_TOKEN, SETTINGS, BalancedNodes
 from redis_together import Application, declaration
-from upgrade import count_unequal
-from verify_servers import Defect, run
+from verify_servers import Defect, count_unequal, run
 
 # With small logs, the disk use reaches its bound within minutes, even at a moderate load.
 NODE_SETTINGS = {"consensus.preset": "production", "loop.io_threads": 2,
@@ -64,8 +64,8 @@ def schedule(seconds):
             for index, fault in enumerate(faults + faults[count:])]
 
 
-def run_cli(*words, environment=None):
-    done = subprocess.run([BINARY, *words], env=environment, text=True, check=False,
+def run_cli(*words, environment=None, binary=BINARY):
+    done = subprocess.run([binary, *words], env=environment, text=True, check=False,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     if done.returncode != 0:
         raise Defect(f"quorate {' '.join(map(str, words))}: {done.stdout}")
@@ -107,14 +107,16 @@ def disk_usage(directory):
 class Daemon:
     """A command that runs beside the cluster, and keeps its files in `data`."""
 
-    def __init__(self, words, environment, data, log):
+    def __init__(self, words, environment, data, log, binary=BINARY):
         self.words, self.environment, self.data, self.log = words, environment, data, log
+        self.binary = binary
         self.start()
 
     def start(self):
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen([BINARY, *self.words], env=self.environment,
-                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", self.binary, *self.words], env=self.environment,
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill(self):
         self.process.kill()
@@ -206,15 +208,17 @@ class Run:
         self.applications = [Application(name, command, nodes, directory / name)
                              for name, command in plan["frameworks"].items()]
         credentials = {"authority": nodes.authority, "token": ROOT_TOKEN}
+        run_cli(*VolatileKeys.CREATE, environment=self.environment)
         self.job = StreamJob(self.connect(0))
         self.workloads = [*(Keys(f"keys {home + 1}", self.connect(home)) for home in range(3)),
                           Locks(self.connect(1)), Queue(self.addresses, **credentials), self.job,
-                          Cache([*map(self.connect, range(3))], self.addresses, **credentials)]
+                          Cache([*map(self.connect, range(3))], self.addresses, **credentials),
+                          VolatileKeys([self.connect(home, "pages") for home in range(3)])]
         self.stopping = threading.Event()
         self.progress = {}  # for each workload, its count and the time at which that last changed
 
-    def connect(self, home):
-        return Connection(self.nodes.servers, home, ssl_ca_certs=self.nodes.authority,
+    def connect(self, home, keyspace=None):
+        return Connection(self.nodes.servers, home, keyspace, ssl_ca_certs=self.nodes.authority,
                           password=ROOT_TOKEN)
 
     def start_archiver(self):

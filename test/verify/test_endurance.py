@@ -8,7 +8,7 @@ import pytest
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "clients/python"))
 
 from cluster import Cluster
-from endurance_clients import Cache, Connection, Keys, Locks, Queue, StreamJob
+from endurance_clients import Cache, Connection, Keys, Locks, Queue, StreamJob, VolatileKeys
 from endurance_report import BEGIN, NODES, RESOURCES, Report
 from endurance_run import FAULTS, FIRST_FAULTS, check_restore, run_cli, schedule
 from redis_servers import SETTINGS
@@ -55,6 +55,22 @@ def test_the_next_step_and_the_final_check_both_find_a_planted_error(node, workl
             workloads[name].check_stored(connection)
         with pytest.raises(Defect):
             workloads[name].step()
+
+
+def test_a_volatile_value_may_be_lost_but_must_not_come_back(node):
+    run_cli(*VolatileKeys.CREATE, "--node", f"127.0.0.1:{node.http}", "--timeout", "60s")
+    connection = Connection([node], 0, "pages")
+    workload = VolatileKeys([connection])
+    workload.KEYS = 1
+    workload.step()
+    old = connection.call("GETDEL", "page:0")
+    workload.check_stored(connection)
+    workload.step()
+    connection.call("SET", "page:0", old)
+    with pytest.raises(Defect):
+        workload.check_stored(connection)
+    with pytest.raises(Defect):
+        workload.step()
 
 
 def test_an_archive_fails_if_it_lacks_the_last_write(node, workloads, tmp_path):
@@ -107,6 +123,14 @@ def test_a_run_fails_if_it_is_unfinished_or_has_a_failure_or_its_load_fades():
     for sample in journal[140:180]:
         sample["counts"]["keys"] = 140
     assert "half as much" in failures(journal)[0]
+
+
+def test_the_reported_slowest_write_does_not_overlap_an_outage():
+    slow = {15: 5_000, 24: 4_000, 30: 3_000}
+    journal = [{"kind": "fault", "at": 10, "text": "kill"}, {"kind": "recovered", "at": 20},
+               *({**sample, "latencies": {"keys": [slow.get(sample["at"], 1)]}}
+                 for sample in level_journal()[:-1])]
+    assert Report({"minutes": 3}, journal).slowest_write_between_faults() == 3_000
 
 
 @pytest.mark.parametrize("minutes", [20, 90, 1_440])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Moves three nodes from the baseline release to this build and back, many times, under load and
+"""Moves three nodes from an older release to this build and back, many times, under load and
 with kills. At the end it upgrades them, finalizes the upgrade, and uses the new commands. Before
 that, a cluster of both releases executes random Redis commands.
 
@@ -7,9 +7,9 @@ The exit code is 1 if an acknowledged write is lost, if replicas have unequal di
 clients had to pause for too long. docs/guide/upgrades.md explains the procedure.
 """
 import argparse
+import contextlib
 import pathlib
 import random
-import re
 import signal
 import subprocess
 import sys
@@ -20,21 +20,24 @@ import uuid
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
+sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis", "clients/python")]
 
 import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
 from redis_random import ONE_GROUP, parsed, random_commands, run_all
+from upgrade_aged import AGED_SETTINGS, AgedCluster
+from verify_servers import count_unequal
 
+PREVIOUS_RELEASE = "9ac389e4b5f8e06a260327c3c05931b613a8c398"  # 0.1.0
 PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
 # With small logs, each release also has to read the snapshots of the other.
 SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB"}
 SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
 FINALIZE = "quorate cluster upgrade finalize"
-# Commands that the baseline lacks. Each has the commands that prepare its key, and its reply.
 A_PENDING_ENTRY = "XADD k 1 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >"
-NEW_COMMANDS = {
+# Commands that a format level has added. Each has the commands that prepare its key, and its reply.
+LEVEL_2 = {
     "DELEX k IFEQ v": ("SET k v", 1),
     "DIGEST k": ("SET k v", b"f7042be43fb80714"),
     "SET k w IFNE w": ("SET k v", "+OK"),
@@ -44,39 +47,40 @@ NEW_COMMANDS = {
     "XDELEX k DELREF IDS 1 1-0": (A_PENDING_ENTRY, [1]),
     "XTRIM k MAXLEN 0 DELREF": (A_PENDING_ENTRY, 1),
 }
+LEVEL_3 = {"CONFIG SET fence-lifetime 86400": ("PING", "+OK")}
+COMMANDS_ABOVE_LEVEL = {1: LEVEL_2 | LEVEL_3, 2: LEVEL_3}
 
 
-def build_baseline():
-    """Builds the commit that the file `baseline` names, and returns the path of its server."""
-    commit = (HERE / "baseline").read_text().strip()
+def build_commit(commit, *targets):
+    """Builds the programs of an earlier commit, and returns the path of its server."""
     tree = ROOT / "build/baseline" / commit
-    server = tree / "build/release/quorate"
-    if not server.exists():
+    if not (tree / "dev").exists():
         tree.mkdir(parents=True, exist_ok=True)
         archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE,
                                  check=True).stdout
         subprocess.run(["tar", "-x"], input=archive, cwd=tree, check=True)
-        subprocess.run(["./dev", "build"], cwd=tree, check=True)
-    return server
+    for target in targets:
+        subprocess.run(["./dev", "build", target], cwd=tree, check=True)
+    return tree / "build/release/quorate"
+
+
+def find_old_server(options):
+    if options.old:
+        return options.old.resolve()
+    if options.aged:
+        return build_commit(PREVIOUS_RELEASE, "release", "stream")
+    return build_commit((HERE / "baseline").read_text().strip(), "release")
 
 
 def connect(node):
     return redis.Redis(port=node.resp, socket_timeout=30, retry=None, decode_responses=True)
 
 
-def count_unequal(node):
-    """A follower compares its digest with the leader's, and counts until it is restarted."""
-    client = node.client(30)
-    metrics = client.get("/metrics").body.decode()
-    client.close()
-    return int(re.search(r"\nquorate_node_checksum_mismatches_total (\d+)", metrics)[1])
-
-
-def try_new_commands(node):
-    """Returns the reply to each of NEW_COMMANDS."""
+def try_commands(node, commands):
+    """Returns the reply to each command of a table such as LEVEL_2."""
     def last_reply(lines):
         return parsed(run_all(node.resp, [line.encode().split() for line in lines.split(";")])[-1])
-    return [last_reply(f"DEL k; {setup}; {line}") for line, (setup, _) in NEW_COMMANDS.items()]
+    return [last_reply(f"DEL k; {setup}; {line}") for line, (setup, _) in commands.items()]
 
 
 def in_random_context(words):
@@ -177,6 +181,7 @@ class Upgrades:
         for node in self.nodes:
             node.binary = self.old
         cluster.start()
+        self.new_commands = COMMANDS_ABOVE_LEVEL[self.nodes[0].status(30)["format_level"]]
         run_all(self.nodes[0].resp, [line.split() for line in (
             b"CACHE.SET drafts BACKING none", b"KV.USE drafts", b"SET key durable")])
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
@@ -208,12 +213,12 @@ class Upgrades:
     def check_new_commands_are_refused(self):
         """An old node lets a new option into the log, where the new replicas must refuse it too."""
         for node in self.nodes:
-            for reply in map(str, try_new_commands(node)):
+            for reply in map(str, try_commands(node, self.new_commands)):
                 assert reply.startswith("-ERR"), reply
                 assert (FINALIZE in reply) == (node.binary == self.new), reply
 
     def check_old_region(self):
-        """A region with the backing `none` of the baseline is apart from its durable keyspace."""
+        """An old region with the backing `none` is apart from its durable keyspace."""
         for node in self.nodes:
             value = uuid.uuid4().hex.encode()
             replies = run_all(node.resp, [line.split() for line in (
@@ -227,7 +232,7 @@ class Upgrades:
         old_level = first.status(30)["format_level"]
         self.restart(first, self.new, kills=False)
         is_newer = first.status(30)["nodes"][0]["format_level"] > old_level
-        assert is_newer, "this build has the format level of the baseline"
+        assert is_newer, "this build has the format level of the old release"
         assert first.status(30)["upgrade"] == "in_progress"
         assert "runs an older release" in self.finalize().stdout
         self.roll(self.new)
@@ -236,37 +241,42 @@ class Upgrades:
         for node in self.nodes:
             self.cluster.wait(lambda node=node: "" if node.status(30)["format_level"] > old_level
                               else "the new level is not active")
-            replies = try_new_commands(node)
-            assert replies == [reply for _, reply in NEW_COMMANDS.values()], replies
+            replies = try_commands(node, self.new_commands)
+            assert replies == [reply for _, reply in self.new_commands.values()], replies
         self.check_old_region()
         self.check_refused_downgrade(last)
 
     def check_refused_downgrade(self, node):
         def files():
+            """Every start removes the spill files, whose bodies are in the log or a snapshot."""
             return {path: path.read_bytes() for path in node.data.rglob("*")
-                    if path.is_file() and path.name != "crashes"}
+                    if path.is_file() and path.name != "crashes" and path.parent.name != "spill"}
         self.unequal += count_unequal(node)
         node.stop()
         before = files()
         node.binary = self.old
         node.start()
         assert node.process.wait(STOP_WITHIN) == 3 and "has been upgraded" in node.log_text()
-        assert files() == before, "the baseline has changed the data directory"
+        assert files() == before, "the old release has changed the data directory"
         node.binary = self.new
         node.start()
         self.cluster.wait_caught_up()
 
-    def run(self, cycles):
+    def run(self, cycles, aged):
         for writer in self.writers:
             writer.start()
         for cycle in range(1, cycles + 1):
-            self.roll(self.new)
-            self.roll(self.old)
+            for binary in self.new, self.old:
+                self.roll(binary)
+                if aged:
+                    aged.check_after_roll()
             print(f"cycle {cycle} of {cycles}: {self.summary()}", flush=True)
         self.upgrade_for_good()
         for writer in self.writers:
             writer.must_stop = True
             writer.join()
+        if aged:
+            aged.check_after_finalize(self.new)
         self.cluster.wait_healthy()  # fails if the digests of the replicas differ
         for node in self.nodes:
             self.unequal += count_unequal(node)
@@ -286,13 +296,17 @@ def main():
     parser = argparse.ArgumentParser(prog="./dev verify upgrade", description=__doc__)
     parser.add_argument("--cycles", type=int, default=30, help="from old to new and back (30)")
     parser.add_argument("--old", type=pathlib.Path, help="a server to use instead of the baseline")
+    parser.add_argument("--aged", action="store_true",
+                        help="start from the previous release, with old data and a stream job")
     options = parser.parse_args()
-    old = (options.old or build_baseline()).resolve()
+    old = find_old_server(options)
     compare_releases((old, BINARY, old), options.cycles)
     compare_releases((BINARY, old, BINARY), options.cycles)
-    with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=SETTINGS) as cluster:
+    settings = AGED_SETTINGS if options.aged else SETTINGS
+    with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=settings) as cluster:
         upgrades = Upgrades(cluster, old, BINARY)
-        upgrades.run(options.cycles)
+        with AgedCluster(cluster, old) if options.aged else contextlib.nullcontext() as aged:
+            upgrades.run(options.cycles, aged)
         errors = [error for writer in upgrades.writers for error in writer.errors]
         cluster.keeps = bool(upgrades.lost or upgrades.unequal or errors or
                              upgrades.longest_pause() > PAUSE_SECONDS_MAX)

@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import os
 import pathlib
+import re
 import struct
 import subprocess
 import time
@@ -33,6 +34,16 @@ def run(*command):
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise OSError(f"{command[0]}: {' '.join(done.stderr.split())}")
+
+
+def metric(node, name):
+    with contextlib.closing(node.client(30)) as client:
+        return int(re.search(rf"\n{name} (\d+)", client.get("/metrics").body.decode())[1])
+
+
+def count_unequal(node):
+    """A follower compares its digest with the leader's, and counts until it is restarted."""
+    return metric(node, "quorate_node_checksum_mismatches_total")
 
 
 class Disk:

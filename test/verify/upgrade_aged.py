@@ -1,0 +1,232 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The history that ./dev verify upgrade --aged gives a cluster before its upgrade.
+
+Later releases store or expire each of these objects differently from 0.1.0. During the upgrade, the
+workloads of the endurance run use the cluster, and compare every response with their ledgers.
+"""
+import concurrent.futures
+import os
+import random
+import socket
+import threading
+
+import redis
+
+from endurance_clients import Cache, Connection, Keys, Locks, Queue, StreamJob, expect
+from endurance_run import STEP_SECONDS, Daemon, check_restore, run_cli
+from verify_clients import fields_of
+from verify_servers import metric
+
+# As by default, the keys are in one partition, and the log may grow long.
+AGED_SETTINGS = {"cluster.partitions": 1}
+
+
+def run_pipeline(node, commands):
+    with redis.Redis(port=node.resp, socket_timeout=120, protocol=2) as client:
+        batch = client.pipeline(transaction=False)
+        for command in commands:
+            batch.execute_command(*command)
+        return batch.execute()
+
+
+class EmptyQueues:
+    """Finalizing the upgrade removes them, except for the one that has a setting."""
+    COUNT = 20_000
+
+    def __init__(self, node):
+        # The names share a slot, so that the commands can be pipelined.
+        run_pipeline(node, [("QUEUE.PRODUCE", f"{{reply}}:{number}", "x", "TTL", 1)
+                            for number in range(self.COUNT)])
+        run_pipeline(node, [("QUEUE.SET", "configured", "DELIVERIES", 7)])
+
+    def check_stored(self, connection):
+        expect("the configured queue", connection.call("QUEUE.PEEK", "configured"), [])
+
+
+class SpilledMessages:
+    """A node keeps 64 MiB of bodies in memory, and the rest in files."""
+    COUNT, BODY_BYTES = 10_000, 8 << 10
+
+    def __init__(self, node):
+        run_pipeline(node, [("QUEUE.PRODUCE", "backlog", self._body(number))
+                            for number in range(self.COUNT)])
+
+    def check_stored(self, connection):
+        number, after = 0, 0
+        while page := connection.call("QUEUE.PEEK", "backlog", "AFTER", after, "COUNT", 100):
+            for message in map(fields_of, page):
+                expect(f"message {number}", message[b"body"], self._body(number))
+                number, after = number + 1, message[b"id"]
+        expect("the length of the backlog", number, self.COUNT)
+
+    def _body(self, number):
+        return random.Random(number).randbytes(self.BODY_BYTES)
+
+
+class Fences:
+    COUNT, TOKEN = 2_000, 5
+    WRITES = ("SET", "order", "x"), ("QUEUE.PRODUCE", "orders", "x", "TTL", 1)
+
+    def __init__(self, node):
+        run_pipeline(node, [("FENCE", f"order:{number}", self.TOKEN, *write)
+                            for write in self.WRITES for number in range(self.COUNT)])
+
+    def check_stored(self, connection):
+        for number in range(0, self.COUNT, 100):
+            for write in self.WRITES:
+                try:
+                    reply = connection.call("FENCE", f"order:{number}", self.TOKEN - 1, *write)
+                except redis.ResponseError as error:
+                    reply = str(error).split()[0]
+                expect(f"the reply to {write[0]} with an old token", reply, "PRECONDITION")
+
+
+class Tasks:
+    """Every other run has ended. The others wait for a worker."""
+    RUNS = 2_000
+
+    def __init__(self, node):
+        self.runs = [f"run{number}" for number in range(self.RUNS)]
+        run_pipeline(node, [("TASK.SUBMIT", run, "task", run, "LAST") for run in self.runs])
+        run_pipeline(node, [("TASK.CANCEL", run) for run in self.runs[1::2]])
+
+    def check_stored(self, connection):
+        for number, run in enumerate(self.runs):
+            found = fields_of(connection.call("TASK.INFO", run))
+            expect(f"the state of {run}", found[b"state"], (b"sealed", b"ended")[number % 2])
+
+    def finish(self, node):
+        """Acts as a worker, which must get each waiting task once."""
+        client, payloads = node.client(60), []
+        worker = client.put("/v1/workers/last", '{"cpu": 100, "lease": "5m"}').json()
+        while tasks := client.post("/v1/workers/last/take", {
+                "instance": worker["instance"], "number": len(payloads) + 1,
+                "limit": 100}).json()["tasks"]:
+            payloads += [task["payload"] for task in tasks]
+            assert client.post("/v1/attempts/report", {"results": [
+                {"attempt": task["attempt"], "verdict": "passed"} for task in tasks]}).ok
+        expect("the list of tasks", sorted(payloads), sorted(self.runs[::2]))
+
+
+class SmallWrites:
+    """Each is a log entry of its own. Releases after 0.1.0 take a snapshot after 100,000."""
+    COUNT = 250_000
+
+    def __init__(self, node):
+        with socket.create_connection(("127.0.0.1", node.resp), 120) as link:
+            for number in range(1, self.COUNT + 1):
+                link.send(b"INCR small\r\n")
+                expect("the counter of small writes", link.recv(100), b":%d\r\n" % number)
+
+    def check_stored(self, connection):
+        expect("the counter of small writes", int(connection.call("GET", "small")), self.COUNT)
+
+
+class AgedCluster:
+    """Ages a running cluster of the release `old`, whose stream engine must be beside it."""
+
+    def __init__(self, cluster, old):
+        self.cluster, self.old, self.directory = cluster, old, cluster.directory
+        self.nodes = list(cluster.nodes.values())
+        addresses = ",".join(f"127.0.0.1:{node.http}" for node in self.nodes)
+        self.environment = {**os.environ, "QUORATE_NODES": addresses}
+        self.job = StreamJob(self.connect(0))
+        self.workloads = [self.job, Keys("keys", self.connect(1)), Locks(self.connect(2)),
+                          Queue(addresses), Cache([*map(self.connect, range(3))], addresses)]
+        self.stopping, self.loads = threading.Event(), []
+        self.worker = self._start_job()
+        first = self.nodes[0]
+        self.tasks = Tasks(first)
+        self.objects = [EmptyQueues(first), SpilledMessages(first), Fences(first), self.tasks]
+        self._check_old_files("backup.qb", "backup")
+        # A backup takes snapshots, so the small writes must come after the archive's base backup.
+        self._check_old_files("archive", "backup", "follow", "--once")
+        self.objects.append(SmallWrites(first))
+        self._check_old_files("archive", "backup", "follow", "--once")
+        assert all(any(node.data.glob("spill/*")) for node in self.nodes), "nothing has spilled"
+
+    def connect(self, home):
+        return Connection(self.nodes, home)
+
+    def __enter__(self):
+        """Starts the workloads."""
+        def repeat(workload):
+            while not self.stopping.wait(STEP_SECONDS):
+                workload.step()
+        pool = concurrent.futures.ThreadPoolExecutor(len(self.workloads))
+        self.loads = [pool.submit(repeat, workload) for workload in self.workloads]
+        return self
+
+    def __exit__(self, *_):
+        self.stopping.set()
+        concurrent.futures.wait(self.loads)
+        self.worker.kill()
+
+    def check_after_roll(self):
+        """Also makes a node write snapshots, which the other release then has to read."""
+        for load in self.loads:
+            if load.done():
+                load.result()
+        self._wait_for_job()
+        self._check_objects(random.randrange(3))
+        assert self._queue_count() >= EmptyQueues.COUNT, "queues were removed before finalizing"
+        node = random.choice(self.nodes)
+        run_cli("backup", os.devnull, "--node", f"127.0.0.1:{node.http}", binary=node.binary)
+
+    def check_after_finalize(self, new):
+        """A job that started over would repeat its sums, which its workload detects."""
+        self._wait_for_job()
+        self.worker.kill()
+        self.worker.binary = new
+        self.worker.start()
+        self._wait_for_job()
+        self._wait_for_job()
+        self.cluster.wait(lambda: self._queue_count() > 100 and "the empty queues still exist")
+        self.stopping.set()
+        for load in self.loads:
+            load.result()
+        self.job.wait_for_sums(self.job.steps)
+        self.worker.kill()
+        self.objects += self.workloads
+        for home in range(3):
+            self._check_objects(home)
+        archive = self.directory / "archive"
+        run_cli("backup", "follow", "--once", archive, environment=self.environment)
+        check_restore(archive, self.objects, self.directory / "restored")
+        self.tasks.finish(self.nodes[0])
+        print(f"all aged objects are intact, also in the archive of both releases; the stream job "
+              f"has written each of {self.job.windows} sums once")
+
+    def _start_job(self):
+        script, checkpoints = self.directory / "sums.sql", self.directory / "checkpoints"
+        script.write_text(StreamJob.SCRIPT)
+        checkpoints.mkdir()
+        self._run_old("stream", "submit", script, "--interval", "1s")
+        ports = ",".join(f"127.0.0.1:{node.resp}" for node in self.nodes)
+        return Daemon(["stream", "worker", "--cluster", ports, "--checkpoints", checkpoints],
+                      self.environment, checkpoints, self.directory / "stream-worker.log", self.old)
+
+    def _wait_for_job(self):
+        """Waits for the sum of the window that is open now."""
+        window = self.job.steps // StreamJob.WINDOW
+        self.cluster.wait(lambda: self.job.windows <= window and "the stream job has stalled")
+
+    def _check_old_files(self, name, *command):
+        """The old release writes a backup or an archive, and this build restores it."""
+        for workload in self.workloads * 35:
+            workload.step()
+        self.job.wait_for_sums(self.job.steps)
+        self._run_old(*command, self.directory / name)
+        check_restore(self.directory / name, self.objects + self.workloads,
+                      self.directory / "restored")
+        print(f"this build has restored the old release's {name}", flush=True)
+
+    def _run_old(self, *words):
+        run_cli(*words, environment=self.environment, binary=self.old)
+
+    def _check_objects(self, home):
+        for each in self.objects:
+            each.check_stored(self.connect(home))
+
+    def _queue_count(self):
+        return sum(metric(node, "quorate_queue_queues") for node in self.nodes)
