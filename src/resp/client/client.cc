@@ -815,6 +815,7 @@ void Client::on_disconnect() {
   if (connection_.is_closed()) {
     context_.unacked_pops.on_closed(pops_);
     stop_pushes();
+    end_key_watch();
     // Still run the batched commands: a client may disconnect without waiting for its replies.
     (void)flush_batches();
   }

@@ -39,6 +39,14 @@ TEST(resp, a_flush_retries_a_step_that_a_full_log_entry_refused) {
   EXPECT_EQ(harness.ask("DBSIZE", "b"), ":0\r\n");
 }
 
+TEST(resp, a_watch_ends_as_soon_as_its_connection_closes) {
+  Harness harness;
+  harness.ask("KV.WATCH PREFIX a");
+  EXPECT_FALSE(harness.context().key_watches.loop().empty());
+  harness.peer("a").hang_up();
+  EXPECT_TRUE(harness.context().key_watches.loop().empty());
+}
+
 TEST(resp, the_command_table_determines_how_a_command_is_routed) {
   Harness harness;
   const auto routing = [&](std::vector<std::string_view> words) {
