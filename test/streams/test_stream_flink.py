@@ -453,7 +453,7 @@ def test_a_slow_partition_loses_no_rows_and_status_explains_the_wait(site):
 
 
 @pytest.mark.soak
-def test_status_says_that_a_job_waits_for_slots_and_a_rescale_starts_it(site):
+def test_status_says_that_a_job_lacks_slots_and_a_rescale_starts_it(site):
     name = new_topic(site, [{"n": 7}])
     site.broker.create(f"{name}_out")
     submit(site.cluster, site.directory, name, f"""

@@ -70,6 +70,11 @@ bool is_transient(const Status& status) {
   return !status.ok() && info_of(status.code()).retry != RetrySafety::kNo;
 }
 
+std::string too_few_slots_error(uint64_t parallel) {
+  return "too few free task slots: the job needs " + std::to_string(parallel) +
+         ". Add task managers, cancel other jobs, or use 'quorate stream rescale'";
+}
+
 // Returns a job id for Flink, which has 32 hexadecimal digits.
 std::string flink_job_id(std::string_view name) {
   std::ostringstream id;
@@ -396,6 +401,10 @@ Status FlinkAttempt::read_progress() {
       job_status_.state == "FINISHED" ||
       (job_status_.state != "FAILED" && checkpoint_.begun_at_ms > error->at_ms);
   error_ = has_recovered ? "" : error->root_cause;
+  // A standalone Flink lets jobs wait for slots only in its first minutes. Later, they fail.
+  if (error_.find("NoResourceAvailableException") != error_.npos) {
+    error_ = too_few_slots_error(run_.key.parallel);
+  }
   const auto now = std::chrono::steady_clock::now();
   if (job_status_.state == "FINISHED") {
     const auto metrics = flink_->metrics(run_.id);
@@ -430,9 +439,7 @@ std::string FlinkAttempt::status_message() const {
     return "the last error in Flink: " + error_;
   }
   if (job_status_.waits_for_slots) {
-    return "the job waits for free task slots in Flink, and needs " +
-           std::to_string(run_.key.parallel) +
-           ". Add task managers, cancel other jobs, or use 'quorate stream rescale'";
+    return "Flink has " + too_few_slots_error(run_.key.parallel);
   }
   if (metrics_.lacks_watermark && metrics_.rows > 0 && !job_status_.has_ended()) {
     return "event time has not started in Flink: it waits for a row from every partition, and for "
