@@ -16,6 +16,7 @@ import builder_model
 from cluster import BINARY
 from test_stream_cluster import pytestmark, quorate, status, wait_until
 from test_stream_flink import WITHIN, assert_same_rows, new_topic, open_site, refusal_of, site
+from test_stream_jobs import submit
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / one) for one in ("clients/python", "clients/python/examples", "examples")]
@@ -330,6 +331,34 @@ def test_a_job_of_system_e_is_exact_although_a_task_manager_is_killed(site, name
 def numbers_in(directory):
     return sorted(json.loads(line)["n"] for path in directory.glob("part-*")
                   for line in path.read_text().splitlines())
+
+
+@pytest.mark.soak
+def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
+    """The second query keeps the job running, until `cancel` takes a checkpoint. Flink's first
+    checkpoint comes at a random time within the interval, and so hardly ever before that."""
+    name = new_topic(site, [])
+    source, sink = site.directory / f"{name}.json", site.directory / name
+    source.write_text('{"n":1}\n{"n":2}\n')
+    site.broker.create(f"{name}_out")
+    submit(site.cluster, site.directory, name, f"""
+      CREATE TABLE lines (n BIGINT) WITH (connector = 'file', path = '{source}');
+      CREATE MATERIALIZED VIEW copy WITH (connector = 'file', path = '{sink}') AS FROM lines;
+      CREATE TABLE {name} (n BIGINT) WITH ({site.topic});
+      CREATE MATERIALIZED VIEW {name}_out WITH ({site.topic}) AS FROM {name};""",
+           "--runner", site.runner, "--interval", "1h")
+
+    def has_written(copies):  # also counts the hidden files
+        size = sum(path.stat().st_size for path in sink.glob("*"))
+        return size >= copies * source.stat().st_size or site.counts(job)["completed"]
+    job = site.job_of(name)
+    assert site.wait(name, lambda: has_written(1))
+    for manager in list(site.flink.managers):
+        site.flink.replace_manager(manager)
+    assert not numbers_in(sink) or site.counts(job)["completed"]
+    assert site.wait(name, lambda: has_written(2))
+    site.cancel(name)
+    assert numbers_in(sink) == [1, 2]
 
 
 @pytest.mark.soak

@@ -647,10 +647,7 @@ Result<FlinkSink> define_sink(kernel::Engine& engine, const kernel::ConnectorTab
         "a file as a sink with a key, or of a query that updates or deletes its earlier results. "
         "Use a Kafka topic as the sink");
   } else {
-    // A file is hidden until Flink has closed it, which takes 30 minutes by default. With these
-    // options, each check closes all open files.
-    options->insert({{"sink.rolling-policy.check-interval", "10 s"},
-                     {"sink.rolling-policy.rollover-interval", "1 ms"}});
+    (*options)["connector"] = "quorate-file";  // see java/FileSinkFactory.java
   }
   return SinkTranslator(engine, table, std::move(*options)).translate(plan);
 }

@@ -145,11 +145,6 @@ class FlinkTranslation {
           "UNION ALL");
     }
     inserts_ += sink->insert + ";\n";
-    // The ids of operators depend on how Flink chains them. For a file sink, that changes with the
-    // parallelism, so a rescaled job would not find its state.
-    if (!is_in_kafka(table)) {
-      result_.settings["pipeline.operator-chaining.enabled"] = "false";
-    }
     return Status::success();
   }
 
