@@ -19,6 +19,7 @@
 #include "programs/stream/connectors/cluster/cluster_table_connector.h"
 #include "programs/stream/engine/job.h"
 #include "programs/stream/engine/plan_windows.h"
+#include "programs/stream/flink/client.h"
 #include "programs/stream/flink/translate.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
@@ -374,7 +375,7 @@ int start(const SubcommandEntry& command, const Options& options) {
 }
 
 // Validates scripts for `quorate stream submit`. `words` has the name and the size in bytes of each
-// script. The scripts themselves are read from standard input, one after another.
+// script, optionally followed by the runner. The scripts are read from standard input.
 int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   std::vector<quorate::stream::SqlScript> scripts;
   for (size_t i = 0; i + 1 < words.size(); i += 2) {
@@ -385,6 +386,12 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
     std::string text(size, '\0');
     std::cin.read(text.data(), static_cast<std::streamsize>(size));
     scripts.push_back({words[i], std::move(text)});
+  }
+  if (words.size() % 2 == 1) {
+    if (const auto runner = quorate::stream::flink::RunnerOptions::parse(words.back());
+        !runner.ok()) {
+      return fail(runner.status());
+    }
   }
   if (std::cin && is_for_flink) {
     const quorate::Status status = quorate::stream::flink::translate(scripts, "").status();

@@ -284,6 +284,9 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         assert quorate(cluster, "cancel", "pages").returncode == 0
         assert quorate(cluster, "remove", "pages").returncode == 0
 
+        refused = quorate(cluster, "submit", tmp_path / "pages.sql", "--runner", flink.url)
+        assert refused.returncode == 1 and "there is no runner" in refused.stderr
+
         submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "sum(random() * "),
                "--runner", f"flink={flink.url}", "--no-check")
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")

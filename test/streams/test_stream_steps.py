@@ -211,6 +211,8 @@ def test_flink_refuses_state_concurrent_calls_and_dead_letters(tmp_path):
         step(events_of(job, tmp_path, [])).sink("out", connector="file", path="out")
         with pytest.raises(streams.JobFailed, match=reason):
             job.submit("127.0.0.1:1", runner="flink=http://127.0.0.1:1", program=BINARY)
+    with pytest.raises(streams.JobFailed, match="there is no runner 'http"):
+        job.submit("127.0.0.1:1", runner="http://127.0.0.1:1", program=BINARY)
 
 
 @pytest.mark.soak

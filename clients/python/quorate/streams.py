@@ -393,7 +393,7 @@ class Job:
         interval, program = options.pop("interval", None), options.pop("program", "quorate")
         runner = options.pop("runner", None)
         if options.pop("check", True):
-            self._check(script, program, "check-flink" if runner else "check-scripts")
+            self._check(script, program, runner)
         connection: Options = options
         job = SubmittedJob(self.name, nodes, pool=pool, **connection)
         job.submit(script, parallel=parallel, state_of=state_of, savepoint=savepoint,
@@ -407,14 +407,15 @@ class Job:
             script.statements.append(f"{head}{query};")
         return "\n".join(script.statements) + "\n"
 
-    def _check(self, script: str, program: str, command: str) -> None:
+    def _check(self, script: str, program: str, runner: Optional[str]) -> None:
         found = shutil.which(program)
         beside = os.path.dirname(os.path.realpath(found)) if found else None
         engine = shutil.which("quorate-stream", path=beside) or shutil.which("quorate-stream")
         if engine is not None:
             text = script.encode()
-            done = subprocess.run([engine, command, self.name, str(len(text))], input=text,
-                                  capture_output=True, check=False)
+            sized = [self.name, str(len(text))]
+            words = ["check-flink", *sized, runner] if runner else ["check-scripts", *sized]
+            done = subprocess.run([engine, *words], input=text, capture_output=True, check=False)
             if done.returncode == 1:
                 raise JobFailed(done.stderr.decode(errors="replace").strip())
 

@@ -47,13 +47,17 @@ struct SqlScript {
 
 // Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
 // errors. If the check cannot run, for example because the program is not installed, returns true.
-bool validate_scripts(const std::vector<SqlScript>& scripts, bool is_for_flink) {
+bool validate_scripts(const std::vector<SqlScript>& scripts,
+                      const std::optional<std::string>& runner) {
   system::Program engine = {
-      .words = {std::string(kEngine.name), is_for_flink ? "check-flink" : "check-scripts"}};
+      .words = {std::string(kEngine.name), runner ? "check-flink" : "check-scripts"}};
   std::string texts;
   for (const SqlScript& script : scripts) {
     engine.words.insert(engine.words.end(), {script.name, std::to_string(script.text.size())});
     texts += script.text;
+  }
+  if (runner) {
+    engine.words.push_back(*runner);
   }
   if (const std::string path = system::sibling_program(kEngine.name);
       ::access(path.c_str(), X_OK) == 0) {
@@ -85,8 +89,8 @@ ExitCode submit(CommandContext& context) {
     scripts.push_back({path, *text});
     script += *text + "\n";
   }
-  if (!arguments.has("--no-check") && !validate_scripts(scripts, arguments.has("--runner"))) {
-    context.io().error("Nothing was submitted. Fix the script, or skip the check: --no-check\n");
+  if (!arguments.has("--no-check") && !validate_scripts(scripts, arguments.value("--runner"))) {
+    context.io().error("Nothing was submitted. Fix the error, or skip the check: --no-check\n");
     return ExitCode::kRefused;
   }
   const std::string name = arguments.value("--name").value_or(
