@@ -225,6 +225,13 @@ def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
         keep(cluster)
 
 
+def test_submit_refuses_a_malformed_runner(tmp_path):
+    (tmp_path / "pages.sql").write_text(FLINK)
+    done = subprocess.run([BINARY, "stream", "submit", tmp_path / "pages.sql", "--runner",
+                           "http://127.0.0.1:1"], capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "there is no runner" in done.stderr, done.stderr
+
+
 def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, directory, keep):
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
@@ -283,9 +290,6 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING", "CANCELED"]
         assert quorate(cluster, "cancel", "pages").returncode == 0
         assert quorate(cluster, "remove", "pages").returncode == 0
-
-        refused = quorate(cluster, "submit", tmp_path / "pages.sql", "--runner", flink.url)
-        assert refused.returncode == 1 and "there is no runner" in refused.stderr
 
         submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "sum(random() * "),
                "--runner", f"flink={flink.url}", "--no-check")
