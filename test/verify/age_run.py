@@ -349,10 +349,16 @@ def compare(directory, name, kinds, mode, form):
 
 def compare_all(directory, runs, form):
     """Yields the comparisons of each run. Runs wait much of the time, so several run at once."""
+    # The connections of one run may take half of this process's file descriptors.
+    connections_lock = threading.Lock()
+
     def compare_one(number, run):
         place = pathlib.Path(directory) / str(number)
+        _, kinds, mode = run
+        keeps_connections = mode == "idle" and any(kind.is_connection for kind in kinds)
         try:
-            return compare(place, *run, form)
+            with connections_lock if keeps_connections else contextlib.nullcontext():
+                return compare(place, *run, form)
         except Exception as error:
             error.add_note(f"in the run {run[0]}, {run[2]}")
             raise
