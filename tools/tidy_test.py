@@ -7,7 +7,7 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 
-from tidy import check, cpp, declarations, layers, services, tree  # noqa: E402  (needs the path)
+from tidy import check, cpp, declarations, hooks, layers, services, tree  # noqa: E402  (the path)
 
 LICENCE = "// SPDX-License-Identifier: Apache-2.0\n"
 TABLE = """# Architecture
@@ -403,6 +403,19 @@ class Tidy(unittest.TestCase):
                          ["the table has a row for node/storage, which CMake does not declare"])
         self.assertEqual(differences(["node/new"]),
                          ["no quorate_layer() names the folder node/new, so it is not built"])
+
+    def test_a_verb_must_list_or_call_each_of_its_methods(self):
+        verb = ("struct Take {\n"
+                "  static constexpr Verb kVerb = {.hooks = {.error = true}};\n"
+                "  static void fields(auto& self, auto& io) {}\n"
+                "  [[nodiscard]] size_t bytes() const { return 1; }\n"
+                "  FieldError error() const { return check(bytes()); }\n"
+                "%s};\n")
+        misspelled = verb % "  void needs(auto& needs) const {}  // see needs()\n"
+        self.assertEqual(list(hooks.unknown_methods(verb % "")), [])
+        self.assertEqual(list(hooks.unknown_methods(misspelled)),
+                         [(6, "Take::needs() is not in Verb::hooks, and Take does not call it")])
+        self.assertEqual(list(hooks.unknown_methods(misspelled.replace("kVerb", "kOther"))), [])
 
     def test_generic_code_names_no_service(self):
         rows = [

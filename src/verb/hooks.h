@@ -2,7 +2,8 @@
 // Hooks: checks that a verb defines exactly the optional methods that it lists in Verb::hooks.
 //
 // Generic code must ask kHooksOf<V> instead of probing for a method, because a probe silently
-// ignores a method with a misspelled name or a wrong signature.
+// ignores a method with a misspelled name or a wrong signature. The build also runs
+// tools/tidy/hooks.py, which finds a misspelled method that is not listed either.
 #pragma once
 
 #include <vector>
